@@ -175,16 +175,22 @@ function withNames(reports, addon) {
 }
 
 /** TSan does not see how Node's own threads agree, and reports them. A race counts if the addon has made one of its accesses. */
-function failAtRaces(dir, addon) {
-  const reports = readdirSync(dir)
-    .flatMap((name) => readFileSync(path.join(dir, name), 'utf8').split('==================\n'))
+export function racesOf(addon, reports) {
+  const suspects = reports
     .filter((report) =>
       accessesOf(report)
         .flat()
         .some((frame) => frame.includes('dqlite.node')),
     )
     .filter((report) => !isWithinV8(report) && !isNumberReused(report))
-  const ours = withNames(reports, addon).filter((report) => !noRaces.test(report) && !endedIdle.test(report))
+  return withNames(suspects, addon).filter((report) => !noRaces.test(report) && !endedIdle.test(report))
+}
+
+function failAtRaces(dir, addon) {
+  const reports = readdirSync(dir).flatMap((name) =>
+    readFileSync(path.join(dir, name), 'utf8').split('==================\n'),
+  )
+  const ours = racesOf(addon, reports)
   if (ours.length > 0) throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about the addon in ${dir}`)
 }
 

@@ -15,6 +15,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { removeDirectory } from './support/temporary.js'
 
 const ours = path.resolve(import.meta.dirname, '../..')
@@ -229,4 +230,35 @@ test('a prebuilt binary is refused for symbols that would fail on other machines
   t.deepEqual(faultsOfSymbols(`${sound}\n                 U gettid`, 'glibc'), ['its glibc lacks gettid'])
   t.deepEqual(faultsOfSymbols(`${sound}\n                 U gettid`, 'musl'), [])
   t.deepEqual(faultsOfSymbols(sound.replace('U exp', 'U pow'), 'glibc'), ['it does not take from libc exp'])
+})
+
+test("of TSan's reports those count in which the addon has made an access, or had Node make one", async (t) => {
+  const script = pathToFileURL(path.join(ours, 'scripts/build-native.mjs')).href
+  const { racesOf } = (await import(script)) as { racesOf: (addon: string, reports: string[]) => string[] }
+  const [addon, node, tsan] = ['dqlite.node', 'node', 'libtsan.so'].map(
+    (file) => (name: string) => `${name} <null> (${file}+0x1234)`,
+  ) as [(name: string) => string, (name: string) => string, (name: string) => string]
+  const stack = (frames: string[]): string => frames.map((frame, i) => `    #${i} ${frame}`).join('\n')
+  const race = (one: string[], other: string[], rest = "Thread T4 'node-V8Worker' (tid=2, running)"): string =>
+    `WARNING: ThreadSanitizer: data race (pid=1)\n  Write of size 8 by main thread:\n${stack(one)}\n\n` +
+    `  Previous write of size 8 by thread T4:\n${stack(other)}\n\n  ${rest}\n`
+  const zone = [tsan('free'), node('v8::internal::Zone::~Zone()'), addon('Tell')]
+  const compiler = [tsan('malloc'), node('v8::internal::AllocAtLeastWithRetry(unsigned long)')]
+  const store = [tsan('memcpy'), addon('MemoryPageStore::Add')]
+  for (const [what, counts, report] of [
+    ['two threads of the addon', true, race(store, [addon('MemoryPageStore::Read')], "Thread T9 'dqlite'")],
+    ['the addon beside a thread of V8', true, race(store, compiler)],
+    [
+      'Node-API for the addon',
+      true,
+      race([tsan('memcpy'), node('napi_get_value_string_utf8'), addon('Call')], compiler),
+    ],
+    ['a buffer that V8 frees', true, race(zone, [tsan('free'), node('v8::internal::BackingStore::~BackingStore()')])],
+    ['V8 beside another thread than its own', true, race(zone, compiler, "Thread T9 'dqlite'")],
+    ['V8 with itself, below the addon', false, race(zone, compiler)],
+    ['Node with itself', false, race([node('uv_run')], [node('uv_async_send')], `created by:\n${stack(store)}`)],
+    ['a number that is used again', false, race([tsan('open'), addon('Open')], [tsan('pipe2'), node('uv_pipe')])],
+    ['the header of a wal-index', false, race([tsan('memcpy'), addon('walIndexTryHdr')], store)],
+  ] as const)
+    t.is(racesOf('/nowhere', [report]).length, Number(counts), what)
 })
