@@ -153,7 +153,7 @@ test.serial('options that cannot be are refused in a sentence, by whatever takes
   await using db = await connect({ addresses: cluster.addresses, database: 'app' })
   const wrong = (options: object): object => options
   for (const [options, message] of [
-    [{ timeoutMs: '5' }, 'option timeoutMs is 5; it must be a number of ms from 0 on'],
+    [{ timeoutMs: '5' }, 'option timeoutMs is "5"; it must be a number of ms from 0 on'],
     [{ timeoutMs: -1 }, 'option timeoutMs is -1; it must be a number of ms from 0 on'],
     [{ timeoutMs: NaN }, 'option timeoutMs is NaN; it must be a number of ms from 0 on'],
     [{ signal: 5 }, 'option signal must be an AbortSignal'],

@@ -371,7 +371,7 @@ test('what cannot be is refused by name before anything is written or listened t
   await refused({ address: '' }, 'BAD_OPTION', /address/)
   await refused({ bind: 'no port:x' }, 'BAD_OPTION', /no port:x/)
   for (const bind of [21407, true]) await refused({ bind: bind as never }, 'BAD_OPTION', /option bind is (21407|true);/)
-  await refused({ autoRecovery: 'no' as never }, 'BAD_OPTION', /option autoRecovery is no; it must be true or false/)
+  await refused({ autoRecovery: 'no' as never }, 'BAD_OPTION', /option autoRecovery is "no"; it must be true or false/)
   await refused({ functions: new Map([['f', () => 1]]) as never }, 'BAD_OPTION', /option functions/)
   for (const name of ['onWarning', 'onFailure', 'onEvent'])
     await refused({ [name]: console }, 'BAD_OPTION', new RegExp(`option ${name} must be a function`))
