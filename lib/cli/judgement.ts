@@ -86,7 +86,7 @@ export function judgeSurvey(answers: readonly Answer[]): ClusterDiagnosis {
     // Orphans are not behind: the verdict says what they are.
     remarks: remarksOf({ ...survey, members: members.filter((one) => !orphans.includes(one)) }),
     verdict,
-    advice: (verdict === 'notOneCluster' ? '' : sayMisplaced(missing, speaking)) + advice,
+    advice: (verdict === 'notOneCluster' ? '' : sayMisplaced(missing, speaking) + sayMisnamed(survey)) + advice,
     mayPass,
   }
 }
@@ -228,7 +228,8 @@ function judgeHealthy(survey: Survey, leader: Answer): Judgement {
     todo.push(`Standbys whose disks are full or stand still could not replace a voter now: ${names(unable)}.`)
   const ending = view.filter((one) => answering(one)?.figures?.certificate?.isEnding === true)
   if (ending.length > 0) todo.push(`Renew the certificates of ${names(ending)}.`)
-  return judged('healthy', `${leader.address} leads and all ${sayCount(survey)}. ${todo.join(' ') || 'Nothing to do.'}`)
+  const nothing = sayMisnamed(survey) === '' ? 'Nothing to do.' : 'Nothing else to do.'
+  return judged('healthy', `${leader.address} leads and all ${sayCount(survey)}. ${todo.join(' ') || nothing}`)
 }
 
 function judgeLeaderless(survey: Survey): Judgement {
@@ -268,6 +269,16 @@ function sayMisplaced(missing: readonly Server[], speaking: readonly Answer[]): 
     return answer !== undefined && isTaken ? [`${nameOf(server)} answers at ${answer.address}`] : []
   })
   return places.length === 0 ? '' : `First correct addresses or directories that were mixed up: ${places.join(', ')}. `
+}
+
+/** Such a one follows, and may seem well. Votes for it, and clients when it leads, go to the address that it announces. */
+function sayMisnamed({ view, answering }: Survey): string {
+  const misnamed = view.flatMap((server) => {
+    const own = answering(server)?.figures?.address ?? server.address
+    return own === server.address ? [] : [`${nameOf(server)} calls itself ${own}`]
+  })
+  if (misnamed.length === 0) return ''
+  return `First start members with the addresses of this table, or they may never be elected: ${misnamed.join(', ')}. `
 }
 
 const serversOf = (voters: readonly Voter[]): Server[] => voters.map(({ server }) => server)

@@ -513,7 +513,7 @@ export class Client extends Calls {
    * Adds a running node as a member, then gives it its role: `voter` by default, after it has caught up. If only the
    * latter fails it stays a `spare`, the error's `outcome` is `'unknown'`, and `assign` may be tried again.
    *
-   * First the node is asked who it is, for two seconds at most: with another id, or with a log, which may be another cluster's, it is
+   * First the node is asked who it is, for two seconds at most: with another id or address, or with a log, which may be another cluster's, it is
    * refused with BAD_PARAMETER (one that was removed from this cluster needs `force`). One that does not answer is added all the same,
    * and one of C dqlite does not tell its id. An address that this client could never dial needs `force`, too. `timeoutMs` is for each of these steps.
    */

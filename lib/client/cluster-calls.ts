@@ -118,6 +118,12 @@ export class ClusterCalls {
       )
     if (figures !== undefined && figures.id !== String(id))
       throw new DqliteError('BAD_PARAMETER', `the node at ${address} has the id ${figures.id}, not ${id}`)
+    // It would follow, and never be elected: votes go to the address that it announces.
+    if (figures !== undefined && figures.address !== address)
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        `the node at ${address} calls itself ${figures.address}, and the others would answer it there: add it under that address, or start it with this one`,
+      )
     // Members in common prove nothing: a founder that has founded anew, or was recovered, is one. A present member the leader refuses.
     if (theirs.length > 0 && !ours.some((each) => each.id === id))
       throw new DqliteError(

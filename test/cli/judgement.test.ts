@@ -50,6 +50,18 @@ const summed = (lastApplied: number, checksum: string): Partial<Figures> => ({ l
 const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
   ['a leader and everybody', answers(three, [1, 1, 1]), 'healthy', /h1:1 leads and all 3 of 3/],
   [
+    'a member that calls itself otherwise than the list',
+    withFigures(answers(three, [1, 1, 1]), [{}, { id: '2', address: 'elsewhere:1' }, { id: '3', address: 'h3:1' }]),
+    'healthy',
+    /^First start members with the addresses of this table, .*: 2 \(h2:1\) calls itself elsewhere:1\. .* Nothing else to do/,
+  ],
+  [
+    'and is not elected for that',
+    withFigures(answers(three, ['-', undefined, undefined]), [{}, { id: '2', address: 'elsewhere:1' }, {}]),
+    'noLeader',
+    /^First start members .* calls itself elsewhere:1/,
+  ],
+  [
     'a follower answers under another name, too, and later than its leader',
     withFigures(
       [...answers(three, [1, 1, 1]), { address: 'balancer:1', servers: three, leader: three[0]! }],
