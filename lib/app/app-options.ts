@@ -125,6 +125,7 @@ function checkAddress(name: string, address: unknown, { dial }: AppOptions): voi
   const parsed = parseAddress(address)
   if (parsed.kind === 'tcp' && parsed.port === 0)
     throw new DqliteError('BAD_OPTION', `option ${name} is ${address}; others need its port to reach it`)
+  if (address === '@') throw new DqliteError('BAD_OPTION', `option ${name} is @; others need its name to reach it`)
 }
 
 export function nodeOptions(options: AppOptions): Omit<NodeOptions, 'id' | 'address' | 'dir'> {

@@ -259,7 +259,15 @@ export class App extends EventEmitter<AppEvents> {
         checkAddressIsFree(node, identity)
         const servers = node.status.servers.map((each) => (each.id === identity.id ? { ...each, address } : each))
         await node.close()
-        await recover(dir, servers)
+        await recover(dir, servers).catch((cause: unknown) => {
+          if (!(cause instanceof DqliteError) || cause.code !== 'BAD_OPTION') throw cause
+          const remedy = 'open it at its old address and remove members that are gone, or name fewer in dqlite recover'
+          throw new DqliteError(
+            'BAD_OPTION',
+            `the only voter cannot move to ${address} (${cause.message}): ${remedy}`,
+            { cause },
+          )
+        })
         early.length = 0
         node = await start()
       }

@@ -6,6 +6,7 @@ import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { Client, type ClientOptions } from '../client/client.js'
 import type { InternalOptions } from '../client/client-options.js'
+import { addressesToAsk } from '../client/discovery.js'
 import { DqliteError } from '../errors.js'
 import { whyUnreachable, type Way } from '../network/dial.js'
 import { clientOptions } from '../options.js'
@@ -86,7 +87,7 @@ export async function addressesFrom(flags: ClusterFlags, way: Way = tlsFromFlags
   if (members.length === 0)
     throw new DqliteError('BAD_OPTION', `${file} is missing or names no members; it should be a cluster.yaml`)
   // One member that nobody can reach must not keep from removing it. If all are such, the client says why.
-  const all = members.map(({ address }) => address)
+  const all = addressesToAsk(members)
   const reachable = all.filter((address) => whyUnreachable(address, way) === undefined)
   return reachable.length > 0 ? reachable : all
 }

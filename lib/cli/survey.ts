@@ -4,7 +4,7 @@
  * answers mean is judgement.ts's. Prints nothing.
  */
 import { Deadline } from '../client/deadline.js'
-import { Discovery, membersAt } from '../client/discovery.js'
+import { addressesToAsk, Discovery, membersAt } from '../client/discovery.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
 import { dial, parseAddress, type Dial } from '../network/dial.js'
@@ -31,7 +31,7 @@ export interface SurveyOptions {
   readonly tls?: TlsOptions
 }
 
-/** Members beyond are not asked. */
+/** Beside those that were given. Members beyond are not asked; voters come first. */
 const membersMax = 200
 /** Figures have about a hundred bytes for each database. Who says more counts as not answering. */
 const answerBytesMax = 64 * 1024 * 1024
@@ -75,11 +75,13 @@ async function askAll({ addresses, answerTimeoutMs }: SurveyOptions, dialer: Dia
     // An address that only a spare remembers may be another cluster's by now.
     const present = answers.values().find(isLeaders)?.servers ?? []
     const informed = [...answers.values()].filter((one) => isLeaders(one) || !isSpareIn(present, one.address))
-    const known = informed.flatMap(({ servers, leader }) => [
-      ...servers.map((server) => server.address),
-      ...(leader === undefined ? [] : [leader.address]),
-    ])
-    due = [...new Set(known)].filter((address) => !answers.has(address)).slice(0, membersMax - answers.size)
+    const known = [
+      ...informed.flatMap(({ leader }) => leader?.address ?? []),
+      ...addressesToAsk(informed.flatMap(({ servers }) => servers)),
+    ]
+    due = [...new Set(known)]
+      .filter((address) => !answers.has(address))
+      .slice(0, Math.max(0, membersMax + addresses.length - answers.size))
   }
   return [...answers.values()]
 }

@@ -3,6 +3,7 @@
  * terminal and its keys. What is shown is top-view.ts's.
  */
 import { DqliteError } from '../errors.js'
+import { whyUnreachable } from '../network/dial.js'
 import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { asLine } from '../logger.js'
@@ -56,7 +57,9 @@ class Observer {
       ...tlsFromFlags(this.#flags),
     })
     if (diagnosis.verdict === 'healthy') this.#seen.clear()
-    for (const { address } of diagnosis.members) this.#seen.add(address)
+    // A survey refuses to begin with what is no address, and asks all that it begins with.
+    for (const { address, role } of diagnosis.members)
+      if (role !== 'spare' && whyUnreachable(address, {}) === undefined) this.#seen.add(address)
     const look = { diagnosis, answers }
     const report = reportOf(this.#before, look)
     this.#before = look

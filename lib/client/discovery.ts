@@ -44,8 +44,11 @@ export const isAmong = (
 const rank = { voter: 0, standby: 1, spare: 2 } as const
 
 /** Voters first: machines that were replaced stay in the list as spares, at its top, and each may take its time not to answer. */
+const votersFirst = <T extends Pick<Member, 'role'>>(members: readonly T[]): T[] =>
+  members.toSorted((a, b) => rank[a.role] - rank[b.role])
+
 export const addressesToAsk = (members: readonly Pick<Member, 'address' | 'role'>[]): string[] =>
-  members.toSorted((a, b) => rank[a.role] - rank[b.role]).map(({ address }) => address)
+  votersFirst(members).map(({ address }) => address)
 
 /** For messages. */
 export const listOf = (members: readonly Pick<Member, 'id' | 'address'>[]): string =>
@@ -172,7 +175,7 @@ export class Discovery {
   /** Replaces what CLUSTER said before; the addresses that the caller gave stay known. */
   learn(members: readonly Member[]): void {
     this.#listedAtMs = performance.now()
-    if (members.length > 0) this.#members = members.slice(0, membersMax)
+    if (members.length > 0) this.#members = votersFirst(members).slice(0, membersMax)
   }
 
   /**
@@ -197,7 +200,7 @@ export class Discovery {
 
   /** A member that was just added: it may be the next leader before anybody has been asked for the list again. */
   learnOne(member: Member): void {
-    this.#members = [...this.#members.filter(({ id }) => id !== member.id), member].slice(0, membersMax)
+    this.#members = votersFirst([...this.#members.filter(({ id }) => id !== member.id), member]).slice(0, membersMax)
   }
 
   /** Addresses to ask: members, voters first, then the neighbour's, then the caller's. */

@@ -548,6 +548,21 @@ test('a member that was added under what is no address keeps nobody from opening
   await t.notThrowsAsync(again.db('app').exec('CREATE TABLE t (a)'))
 })
 
+test('an only voter with more members than a recovery can name is told how to move', async (t) => {
+  const { apps, addresses } = await openApps(t, 1)
+  const [{ dir, cluster }] = apps as [App]
+  for (let id = 100; id < 145; id++)
+    await cluster.add({ id, address: `@${'gone'.repeat(24)}${id}`, role: 'spare' }, { force: true })
+  await apps[0]!.close()
+  const [address] = (await freeAddresses(1)) as [string]
+  const message = /^the only voter cannot move to .*: open it at its old address and remove members/
+  await t.throwsAsync(openApp(t, { dir, address }), { code: 'BAD_OPTION', message })
+  const old = await openApp(t, { dir, address: addresses[0]! })
+  for (let id = 100; id < 120; id++) await old.cluster.remove(id)
+  await old.close()
+  await t.notThrowsAsync((await openApp(t, { dir, address })).ready())
+})
+
 test('a directory that has lost its info.yaml is not taken for the founder’s, whatever the address', async (t) => {
   const { apps, addresses } = await openApps(t, 3)
   await allSee(apps, 'voter,voter,voter')
@@ -963,6 +978,7 @@ const refusals: [options: Record<string, unknown>, text: string][] = [
     'Where to listen is option bind',
   ]),
   [{ dir: 'd', weight: -1 }, 'option weight is -1'],
+  [{ dir: 'd', address: '@' }, 'option address is @'],
   [{ dir: 'd', leaderDomain: 'west' }, 'option leaderDomain is "west"'],
   [{ dir: 'd', busyTimeoutMs: 1 }, 'busyTimeoutMs of an app belongs into limits'],
   [{ dir: 'd', limits: { busyTimeout: 1 } }, 'limits has no option busyTimeout; did you mean busyTimeoutMs?'],

@@ -4,16 +4,20 @@ import { once } from 'node:events'
 import net from 'node:net'
 import { mock } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { writeMembers } from '../../lib/app/identity.js'
+import { addressesFrom } from '../../lib/cli/cluster-client.js'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import { connect } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import type { DqliteError } from '../../lib/errors.js'
+import { Node } from '../../lib/node/node.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
-import { until } from '../app/support.js'
+import { freeAddresses, until } from '../app/support.js'
 import { dqlite } from '../support/command.js'
 import { Firewall } from '../support/firewall.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
+import { temporaryDirectory } from '../support/temporary.js'
 
 /** For what takes its time: surveys without a pause would keep the members, which are in this process, from their work. */
 const surveyLater: typeof surveyCluster = async (options) => {
@@ -157,4 +161,37 @@ test('an address that only a spare remembers is not asked', async (t) => {
     [first, spare],
   )
   t.true(answers[1]!.servers.some(({ address }) => address === gone))
+})
+
+test('a node is not added under another address than its own', async (t) => {
+  const nodes = await startNodes(t, 1)
+  const [bind, address] = (await freeAddresses(2)) as [string, string]
+  await using _second = await Node.start({ id: 2, address, bind, dir: temporaryDirectory(t) })
+  const client = clientOf(t, nodes)
+  const message = new RegExp(`calls itself ${address},`)
+  await t.throwsAsync(client.add({ id: 2, address: bind }), { code: 'BAD_PARAMETER', message })
+  t.is((await client.members()).length, 1)
+  await client.add({ id: 2, address: bind, role: 'spare' }, { force: true })
+  const ask = { addresses: [nodes[0]!.address], answerTimeoutMs: 10_000, electionMs: 0 }
+  t.regex((await surveyCluster(ask)).diagnosis.advice, new RegExp(`calls itself ${address}\\.`))
+})
+
+test('voters are asked, however many spares are listed before them, and whatever their addresses', async (t) => {
+  const [first] = (await startNodes(t, 1)) as [Node]
+  const client = clientOf(t, [first])
+  const spares = ['127.0.0.1:90022', ...Array.from({ length: 205 }, (_, i) => `127.0.1.${i + 1}:1`)]
+  for (const [i, address] of spares.entries())
+    await client.add({ id: 100 + i, address, role: 'spare' }, { force: true })
+  const [address] = (await freeAddresses(1)) as [string]
+  await using _second = await Node.start({ id: 2, address, dir: temporaryDirectory(t) })
+  await client.add({ id: 2, address })
+  const { diagnosis } = await surveyCluster({ addresses: [first.address], answerTimeoutMs: 10_000, electionMs: 60_000 })
+  t.deepEqual([diagnosis.verdict, diagnosis.votersAnswering], ['healthy', 2])
+  const top = await dqlite('top', '-s', first.address, '--interval=100', '--timeout=10000')
+  t.is(top.status, 0, top.stderr)
+
+  const dir = temporaryDirectory(t)
+  await writeMembers(dir, await client.members())
+  const listed = await addressesFrom({ servers: `file://${dir}/cluster.yaml` })
+  t.deepEqual(listed.slice(0, 3), [first.address, address, spares[1]])
 })

@@ -513,3 +513,16 @@ test('a search goes on where the one before has ended', async (t) => {
     await t.throwsAsync(client.leader({ signal: call.signal }), { code: 'ABORTED' })
   t.is((await client.leader()).address, leader.address)
 })
+
+test('of more members than are remembered the voters are kept', (t) => {
+  const discovery = new Discovery({ addresses: [], dial: () => t.fail(), probeTimeoutMs: 1000, messageBytesMax: 1024 })
+  const spares = Array.from({ length: 1000 }, (_, i) => ({
+    id: BigInt(i + 9),
+    address: `spare:${i}`,
+    role: 'spare' as const,
+  }))
+  discovery.learn([...spares, { id: 1n, address: 'first:1', role: 'voter' }])
+  discovery.learnOne({ id: 2n, address: 'second:1', role: 'voter' })
+  t.deepEqual(discovery.addresses.slice(0, 3), ['first:1', 'second:1', 'spare:0'])
+  t.is(discovery.addresses.length, 1000)
+})
