@@ -9,6 +9,7 @@ import { run, type Act, type Call, type Executor } from './call-executor.js'
 import {
   callOptionNames,
   checkCount,
+  checkNumbers,
   checkText,
   execOptionNames,
   queryOptionNames,
@@ -103,6 +104,7 @@ export abstract class Calls {
   /** A statement to run often. Close it, or let `await using` do so. */
   async prepare(sql: string, options: CallOptions = {}): Promise<Statement> {
     checkText('prepare', sql, [])
+    checkNumbers('the statement', sql)
     refuseUnknown('prepare', options, callOptionNames)
     this.#check(sql)
     const text: PreparedText = { sql, isClosed: false }

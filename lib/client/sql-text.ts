@@ -302,23 +302,33 @@ function countMarks(text: string): number {
 export function otherCountOfValues(sql: string, given: number): number | undefined {
   const isPlain = !mayBeNamed.test(sql) && (given === 0 || hidesOnlyWords(sql))
   if (isPlain && countMarks(sql) === given) return undefined // nearly always
-  const names = new Set<string>()
-  const tokens = sql.match(opaqueOrMark) ?? []
-  let taken = 0
-  for (const token of tokens) {
+  const found = parametersIn(sql)
+  if (found === undefined || found.taken === given) return undefined
+  const isNamed = found.places.size > 0 || found.hasNumbers
+  return isNamed && mayBeSeveralStatements(sql) ? undefined : found.taken
+}
+
+/** A name like PostgreSQL's `$2` that would get another value than it says: to SQLite it is a name like any other. */
+export function misnumberedIn(sql: string): { readonly name: string; readonly place: number } | undefined {
+  if (!/[$:@#]\d/.test(sql)) return undefined
+  for (const [name, place] of parametersIn(sql)?.places ?? [])
+    if (/^.\d+$/.test(name) && Number(name.slice(1)) !== place) return { name, place }
+  return undefined
+}
+
+/** `places`: which value each name gets, from 1 on. Undefined: that is not certain. */
+function parametersIn(sql: string): { taken: number; places: Map<string, number>; hasNumbers: boolean } | undefined {
+  const places = new Map<string, number>()
+  let [taken, hasNumbers] = [0, false]
+  for (const token of sql.match(opaqueOrMark) ?? []) {
     if (token === '?') taken++
-    else if (token.startsWith('?')) taken = Math.max(taken, Number(token.slice(1)))
+    else if (token.startsWith('?')) [taken, hasNumbers] = [Math.max(taken, Number(token.slice(1))), true]
     else if (/^(?:['"`]|\[[^\]]*)$/.test(token)) return undefined
-    else if (/^[$:@#]/.test(token) && !names.has(token)) {
-      names.add(token)
-      taken++
-    }
+    else if (/^[$:@#]/.test(token) && !places.has(token)) places.set(token, ++taken)
   }
-  if (taken === given) return undefined
   // Among the arguments of a module such a name is no parameter.
-  if (names.size > 0 && /\bcreate\s+virtual\b/i.test(outline(sql))) return undefined
-  const isNamed = names.size > 0 || tokens.some((token) => /^\?\d/.test(token))
-  return isNamed && mayBeSeveralStatements(sql) ? undefined : taken
+  if (places.size > 0 && /\bvirtual\b/i.test(sql) && /\bcreate\s+virtual\b/i.test(outline(sql))) return undefined
+  return { taken, places, hasNumbers }
 }
 
 /** For each of these parts: a `?` behind it would be no plain parameter, as in quotes or a comment. */

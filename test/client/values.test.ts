@@ -122,3 +122,24 @@ test('a buffer that was transferred is not taken for an empty one', (t) => {
   t.throws(() => copyOf([bytes]), { code: 'BAD_PARAMETER' })
   t.deepEqual(copyOf([new Uint8Array()]), [Buffer.alloc(0)])
 })
+
+test('$2 before $1 is refused: it would get the first value', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec('CREATE TABLE account (id, balance); INSERT INTO account VALUES (1, 0), (3, 0)')
+  const write = 'UPDATE account SET balance = $2 WHERE id = $1'
+  const refusal = { code: 'BAD_PARAMETER', message: /^[$:]2 of (the )?statement (1 )?would get value 1: .* \?1, \?2$/ }
+  for (const call of [
+    () => db.exec(write, [1, 3]),
+    () => db.exec(write, [1, 3], { key: 'one' }),
+    () => db.batch([[write, [1, 3]]]),
+    () => db.prepare(write),
+    () => db.transaction((tx) => tx.exec(write, [1, 3])),
+    () => db.query('SELECT :2, :1', [1, 3]),
+  ])
+    await t.throwsAsync(call, refusal)
+  await t.throwsAsync(db.query('SELECT ?, $1', [1, 3]), { message: /^\$1 .* value 2/ })
+  const rows = await db.query("SELECT $1, '$3', $2 /* $4 */, $1, $3rd, ?2, sum(balance) FROM account", [7, 8, 9], {
+    rowMode: 'array',
+  })
+  t.deepEqual([...rows], [[7, '$3', 8, 7, 9, 8, 0]])
+})
