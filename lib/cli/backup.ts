@@ -77,6 +77,11 @@ interface Work {
 }
 
 async function checkName(file: string, flags: BackupFlags): Promise<void> {
+  if (file === '-')
+    throw new DqliteError(
+      'BAD_PARAMETER',
+      'a backup is read again and checked, so it cannot go to standard output: name a file',
+    )
   // What is there is replaced, not written to: a link or a device would be lost.
   const known = lstatSync(file, { throwIfNoEntry: false })
   if (known !== undefined && !known.isFile())

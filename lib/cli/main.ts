@@ -9,7 +9,7 @@ import { readFileSync } from 'node:fs'
 import { asLine } from '../logger.js'
 import type { BackupFlags } from './backup.js'
 import type { AddFlags, MembershipFlags } from './cluster.js'
-import { addClusterFlags } from './cluster-flags.js'
+import { addClusterFlags, timeoutMsDefault } from './cluster-flags.js'
 import type { BenchmarkFlags } from './benchmark.js'
 import type { DemoFlags } from './demo.js'
 import type { DirectoryFlags, RecoverFlags } from './directory.js'
@@ -169,7 +169,10 @@ const cluster = program
   .command('cluster')
   .description('members of a running cluster: status, add, remove, assign a role, transfer leadership')
 
-addClusterFlags(cluster.command('status'))
+addClusterFlags(
+  cluster.command('status'),
+  `how long a majority without a leader is asked again (default: ${timeoutMsDefault}); a member has 2 s to answer`,
+)
   .description('the members, who leads, who answers; status 2 if one does not, 1 if none does')
   .option('--json', 'as JSON')
   .action(async (flags: MembershipFlags) => (await import('./cluster.js')).status(flags))
@@ -333,6 +336,20 @@ program
   .option('--states <n>', 'with --crash: so many states (default: 20000, with --long 1000000)')
   .option('--long', 'more of everything, for 40 minutes at most')
   .action(async (flags: SimFlags) => (await import('./sim.js')).sim(flags))
+
+/** Some flags collect their values, so people repeat others, too: `recover --dir a --dir b` would recover b alone, and end well. */
+function refuseSecondValues(command: Command): void {
+  for (const option of command.options.filter((each) => each.required && each.parseArg === undefined)) {
+    let first: string | undefined
+    command.on(`option:${option.name()}`, (value: string) => {
+      if (value !== (first ??= value)) command.error(`option ${option.long} is given twice, and takes one value`)
+    })
+  }
+  for (const each of command.commands) refuseSecondValues(each)
+}
+// Not where a later flag is the usual way to override an earlier one: for what runs members, or only looks.
+for (const command of program.commands)
+  if (/^(?:backup|restore|cluster|recover|doctor)$/.test(command.name())) refuseSecondValues(command)
 
 /** Whoever has one of these as the cause has said it in better words. */
 const saidByOthers: ReadonlySet<string> = new Set(['TIMEOUT', 'UNKNOWN_DATABASE', 'EADDRINUSE'])

@@ -8,12 +8,16 @@ import { AbortReason } from '../client/deadline.js'
 import { DqliteError } from '../errors.js'
 import { parseAddress } from '../network/dial.js'
 import type { TlsOptions } from '../options.js'
+import { badFlag } from './flag-values.js'
 import type { MemberFlags } from './member-flags.js'
 import { tell } from './output.js'
 import { whenAskedToEnd } from './serve.js'
 
 /** Where this member keeps its data, and a program its results. */
-export const memberDirectory = ({ dir, db }: MemberFlags): string => path.join(dir, db)
+export function memberDirectory({ dir, db }: MemberFlags): string {
+  if (dir === '') throw badFlag('--dir', dir, 'not empty')
+  return path.join(dir, db)
+}
 
 export interface Program {
   readonly flags: MemberFlags

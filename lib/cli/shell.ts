@@ -80,10 +80,13 @@ export async function shell(database: string, command: string | undefined, flags
   }
 }
 
-const startOfSql = /^\s*(?:select|insert|update|delete|replace|with|create|drop|alter|pragma|begin|explain)[\s;]/i
+const startOfSql =
+  /^\s*(?:--|\/\*|(?:select|insert|update|delete|replace|with|create|drop|alter|pragma|begin|explain|vacuum|analyze|reindex)[\s;])/i
+/** In small letters these may well be names. */
+const wholeSql = /^(?:VACUUM|ANALYZE|REINDEX)$/
 
 const looksLikeCommand = (name: string): boolean =>
-  startOfSql.test(name) || commandNames().includes(name.split(/\s/, 1)[0]!)
+  startOfSql.test(name) || wholeSql.test(name) || commandNames().includes(name.split(/\s/, 1)[0]!)
 
 /** Undefined: of a single statement nobody asks where it has failed. */
 function sourceOf(command: string | undefined): string | undefined {

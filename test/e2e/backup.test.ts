@@ -153,6 +153,7 @@ test('a backup beside writes is one instant, a plain file with its checksum, and
   t.is((await dqlite('backup', ...servers, '--force', 'app', file)).status, 0)
   const link = path.join(dir, 'link.db')
   symlinkSync(file, link)
+  await oneLine(t, /cannot go to standard output/, 'backup', ...servers, 'app', '-')
   await oneLine(t, /link\.db is no plain file/, 'backup', ...servers, '--force', 'app', link)
   await oneLine(t, /nothing/, 'backup', ...servers, 'nothing', path.join(dir, 'nothing.db'))
   // Before anything is asked for.

@@ -243,12 +243,20 @@ test('a directory as standard input is no empty script', async (t) => {
 
 test('a command without a database before it is not taken for a name', async (t) => {
   const shell = (...words: string[]) => dqlite('shell', '-s', t.context.cluster.addresses[0]!, ...words)
-  for (const command of ['DELETE FROM item', '.cluster', '.remove 127.0.0.1:9002']) {
+  for (const command of [
+    'DELETE FROM item',
+    'vacuum;',
+    'ANALYZE',
+    '/* nightly */ DELETE FROM item',
+    '.cluster',
+    '.remove 127.0.0.1:9002',
+  ]) {
     const { status, stderr } = await shell(command)
     t.is(status, 1)
     t.regex(stderr, /^dqlite: ".*" stands where the name of the database belongs: .*\n$/)
   }
   t.like(await shell('drop box', 'SELECT 7'), { status: 0, stderr: '' })
+  t.like(await shell('analyze'), { status: 0, stderr: '' })
 })
 
 test('what cannot be is refused in one line, a dead cluster too', async (t) => {
