@@ -218,7 +218,7 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     if (!Array.isArray(given)) throw new DqliteError('BAD_PARAMETER', 'the values of a query are an array')
     const parameters = given.map(asStored)
     // How TypeORM asks for an isolation level. Each is met.
-    if (sql.startsWith('PRAGMA read_uncommitted = ')) return nothing()
+    if (/^PRAGMA read_uncommitted = \w+$/.test(sql)) return nothing()
     if (this.#committing !== undefined) await this.#committing
     this.#forgetFailure()
     if (sql === 'ROLLBACK' && this.#callbacks.length > 0)

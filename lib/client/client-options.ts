@@ -160,7 +160,7 @@ export function checkMode(mode: TransactionMode = 'immediate'): TransactionMode 
 }
 
 /** Every option there is; the compiler says when one is missing. */
-export const clientOptionNames: Readonly<Record<keyof (ClientOptions & { signal: never }), true>> = {
+export const clientOptionNames: Readonly<Record<keyof ClientOptions, true>> = {
   addresses: true,
   database: true,
   integers: true,
@@ -173,7 +173,6 @@ export const clientOptionNames: Readonly<Record<keyof (ClientOptions & { signal:
   onSlow: true,
   logger: true,
   slowMs: true,
-  signal: true,
   timeoutMs: true,
   probeTimeoutMs: true,
   membersAgeMsMax: true,

@@ -691,9 +691,10 @@ export class Client extends Calls {
 
 /** A client that has found the leader. Rejects with NO_LEADER or TIMEOUT after `timeoutMs`, and with BAD_OPTION. */
 export async function connect(options: ClientOptions & { readonly signal?: AbortSignal }): Promise<Client> {
-  const client = new Client(options)
+  const { signal, ...ofClient } = ownOptions('a client', options, { ...clientOptionNames, signal: true })
+  const client = new Client(ofClient)
   try {
-    return await client.connect({ signal: options.signal })
+    return await client.connect({ signal })
   } catch (error) {
     await client.close({ timeoutMs: 1 })
     throw error

@@ -157,7 +157,8 @@ const histograms: Readonly<Record<string, { readonly help: string; readonly read
  * each. They stay until the registry is cleared.
  */
 export function collectMetrics(node: Measured, registry: Registry = defaultRegistry): void {
-  if (typeof (node as Partial<Measured> | undefined)?.metrics !== 'function')
+  // A client has `metrics`, too, which would reject at the first scrape, where nobody listens.
+  if (typeof (node as Partial<Measured> | undefined)?.metrics !== 'function' || 'query' in node)
     throw new DqliteError('BAD_OPTION', 'collectMetrics needs a node: a Node, or the node of an App')
   // A scrape asks every metric in one turn: all are of one moment.
   let current: NodeMetrics | undefined

@@ -217,6 +217,11 @@ test('TypeORM: transactions at once lose no update, and a query beside one sees 
   t.is(await manager.sum(person, 'age'), 40)
 })
 
+test('TypeORM: what follows its PRAGMA for an isolation level is not dropped with it', async (t) => {
+  const { manager } = await sourceOn(await open('isolation'))
+  await t.throwsAsync(manager.query('PRAGMA read_uncommitted = false; DELETE FROM person'), failed)
+})
+
 test('TypeORM: a transaction that loses its leader says that nothing was done; the next call finds the new one', async (t) => {
   const client = await open('failover')
   const { manager } = await sourceOn(client)

@@ -6,7 +6,7 @@ import { DqliteDialect } from '../../lib/adapters/kysely.js'
 import { drizzle } from '../../lib/adapters/drizzle.js'
 import { dqlite } from '../../lib/adapters/knex.js'
 import type { App } from '../../lib/app/app.js'
-import { connect, type Client } from '../../lib/client/client.js'
+import { Client, connect } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
 import { instrument } from '../../lib/monitoring/opentelemetry.js'
 import { collectMetrics } from '../../lib/monitoring/prometheus.js'
@@ -120,6 +120,8 @@ test('adapters and monitoring take what they need, and say at once when it is so
     [/App, which has many/, () => dqlite(any(app))],
     [/needs a database/, () => dqlite(any(undefined))],
     [/needs a node/, () => collectMetrics(any(app))],
+    [/needs a node/, () => collectMetrics(any(database))],
+    [/a client has no option signal/, () => new Client(any({ addresses: [address], signal: AbortSignal.abort() }))],
     [/instrument has no option trace/, () => instrument(any({ trace: 1 }))],
   ]
   for (const [message, act] of cases) t.throws(act, { message, code: 'BAD_OPTION' })
