@@ -6,7 +6,7 @@ import { batchStatementsMax } from '../codec/client-protocol.js'
 import type { RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
 import { checkedFlag } from '../options.js'
-import { checkCount, checkText, execOptionNames, type CallOptions } from './call-options.js'
+import { checkCount, checkText, execOptionNames, queryOptionNames, type CallOptions } from './call-options.js'
 import { copyOf } from './own-values.js'
 import { rowList, shaper, type Row, type RowList } from './row-shape.js'
 import { execResult, rowidAs, type ExecResult, type Parameters } from './session-commands.js'
@@ -45,7 +45,7 @@ export const batchOptionNames: Readonly<Record<keyof BatchOptions, true>> = {
   integers: true,
   dates: true,
 }
-const optionsOfCalls = Object.keys(execOptionNames)
+const optionsOfCalls = Object.keys({ ...execOptionNames, ...queryOptionNames })
 /** The batch is the transaction. */
 const transactionWords = new Set(['begin', 'commit', 'end', 'rollback', 'savepoint', 'release'])
 

@@ -3,7 +3,7 @@
  */
 import type { RowOptions } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { misnumberedIn, otherCountOfValues } from './sql-text.js'
+import { misreadIn, otherCountOfValues } from './sql-text.js'
 import { Sql } from './template.js'
 
 export interface CallOptions {
@@ -70,17 +70,19 @@ export function checkText(verb: string, sql: unknown, parameters: unknown): void
 export function checkCount(what: string, sql: string, parameters: readonly unknown[]): void {
   const taken = otherCountOfValues(sql, parameters.length)
   if (taken !== undefined) throw wrongCount(what, taken, parameters.length)
-  checkNumbers(what, sql)
+  checkNames(what, sql)
 }
 
-/** `SET balance = $2 WHERE id = $1` would change another row, without an error. */
-export function checkNumbers(what: string, sql: string): void {
-  const misnumbered = misnumberedIn(sql)
-  if (misnumbered === undefined) return
-  const { name, place } = misnumbered
+/** `SET balance = $2 WHERE id = $1` would change another row, and `$1::int` cast nothing, without an error. */
+export function checkNames(what: string, sql: string): void {
+  const misread = misreadIn(sql)
+  if (misread === undefined) return
+  const { name, place } = misread
   throw new DqliteError(
     'BAD_PARAMETER',
-    `${name} of ${what} would get value ${place}: to SQLite that is a name, and names get values as they appear. Numbers are written ?1, ?2`,
+    name.includes('::')
+      ? `${name} of ${what} is one name to SQLite, and casts nothing. Casts are written CAST(? AS INTEGER)`
+      : `${name} of ${what} would get value ${place}: to SQLite that is a name, and names get values as they appear. Numbers are written ?1, ?2`,
   )
 }
 

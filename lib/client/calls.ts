@@ -9,7 +9,7 @@ import { run, type Act, type Call, type Executor } from './call-executor.js'
 import {
   callOptionNames,
   checkCount,
-  checkNumbers,
+  checkNames,
   checkText,
   execOptionNames,
   queryOptionNames,
@@ -104,7 +104,7 @@ export abstract class Calls {
   /** A statement to run often. Close it, or let `await using` do so. */
   async prepare(sql: string, options: CallOptions = {}): Promise<Statement> {
     checkText('prepare', sql, [])
-    checkNumbers('the statement', sql)
+    checkNames('the statement', sql)
     refuseUnknown('prepare', options, callOptionNames)
     this.#check(sql)
     const text: PreparedText = { sql, isClosed: false }

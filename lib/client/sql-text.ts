@@ -288,6 +288,7 @@ function hidesOnlyWords(sql: string): boolean {
 const mayBeNamed = /[$:@#]|\?\d/
 /** And a plain parameter, or a quote without an end. */
 const opaqueOrMark = new RegExp(`${opaque.source}|[?'"\`]`, 'g')
+const opaqueMarkOrEnd = new RegExp(`${opaqueOrMark.source}|;`, 'g')
 
 function countMarks(text: string): number {
   let count = 0
@@ -296,39 +297,55 @@ function countMarks(text: string): number {
 }
 
 /**
- * How many values this text takes, if that is certainly not the number given. It is not certain where the text may be several
- * statements and has names or numbers, and where a quote has no end. As SQLite counts: a name once, and up to the highest number.
+ * How many values this text takes, if that is certainly not the number given. As SQLite counts, in each statement by itself: a name
+ * once, and up to the highest number.
  */
 export function otherCountOfValues(sql: string, given: number): number | undefined {
   const isPlain = !mayBeNamed.test(sql) && (given === 0 || hidesOnlyWords(sql))
   if (isPlain && countMarks(sql) === given) return undefined // nearly always
-  const found = parametersIn(sql)
-  if (found === undefined || found.taken === given) return undefined
-  const isNamed = found.places.size > 0 || found.hasNumbers
-  return isNamed && mayBeSeveralStatements(sql) ? undefined : found.taken
+  const taken = parametersIn(sql)?.taken
+  return taken === given ? undefined : taken
 }
 
-/** A name like PostgreSQL's `$2` that would get another value than it says: to SQLite it is a name like any other. */
-export function misnumberedIn(sql: string): { readonly name: string; readonly place: number } | undefined {
-  if (!/[$:@#]\d/.test(sql)) return undefined
-  for (const [name, place] of parametersIn(sql)?.places ?? [])
-    if (/^.\d+$/.test(name) && Number(name.slice(1)) !== place) return { name, place }
-  return undefined
+interface NamedParameter {
+  readonly name: string
+  /** Which value it gets, from 1 on: of all, and of those that its statement takes. */
+  readonly place: number
+  readonly placeInStatement: number
 }
 
-/** `places`: which value each name gets, from 1 on. Undefined: that is not certain. */
-function parametersIn(sql: string): { taken: number; places: Map<string, number>; hasNumbers: boolean } | undefined {
-  const places = new Map<string, number>()
-  let [taken, hasNumbers] = [0, false]
-  for (const token of sql.match(opaqueOrMark) ?? []) {
+/** One that means something else to PostgreSQL: `$2` where it gets another value, or `$1::int`. To SQLite both are mere names. */
+export function misreadIn(sql: string): NamedParameter | undefined {
+  if (!/(?<!\d)[$:@#]\d|::/.test(sql)) return undefined // not for a time of day
+  const named = parametersIn(sql)?.named ?? []
+  const placeOf = (name: string): number => Number(name.slice(1)) + Number(named[0]!.name.slice(1) === '0') // some count from 0
+  return named.find(
+    ({ name, place, placeInStatement }) =>
+      name.includes('::') || (/^.\d+$/.test(name) && ![place, placeInStatement].includes(placeOf(name))),
+  )
+}
+
+/** Undefined: they are not certain, as where a quote has no end. The semicolons of a trigger do no harm: it can have no parameters. */
+function parametersIn(sql: string): { taken: number; named: NamedParameter[] } | undefined {
+  const named: NamedParameter[] = []
+  const names = new Set<string>()
+  let [before, taken] = [0, 0]
+  for (const token of sql.match(opaqueMarkOrEnd) ?? []) {
     if (token === '?') taken++
-    else if (token.startsWith('?')) [taken, hasNumbers] = [Math.max(taken, Number(token.slice(1))), true]
+    else if (token === ';') {
+      ;[before, taken] = [before + taken, 0]
+      if (names.size > 0) names.clear()
+    } else if (token.startsWith('?')) taken = Math.max(taken, Number(token.slice(1)))
     else if (/^(?:['"`]|\[[^\]]*)$/.test(token)) return undefined
-    else if (/^[$:@#]/.test(token) && !places.has(token)) places.set(token, ++taken)
+    else if (/^[$:@#]/.test(token) && !names.has(token)) {
+      names.add(token)
+      taken++
+      named.push({ name: token, place: before + taken, placeInStatement: taken })
+    }
   }
   // Among the arguments of a module such a name is no parameter.
-  if (places.size > 0 && /\bvirtual\b/i.test(sql) && /\bcreate\s+virtual\b/i.test(outline(sql))) return undefined
-  return { taken, places, hasNumbers }
+  if (named.length > 0 && /\bvirtual\b/i.test(sql) && /\bcreate\s+virtual\b/i.test(outline(sql))) return undefined
+  return { taken: before + taken, named }
 }
 
 /** For each of these parts: a `?` behind it would be no plain parameter, as in quotes or a comment. */

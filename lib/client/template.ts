@@ -57,6 +57,7 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
   /** With what follows it could begin a comment. Not read from `sql`: that would copy a long list for each row behind it. */
   #endsWithSign = false
   #rows: Promise<RowList<R>> | undefined
+  #hasRun = false
 
   /** @internal */
   constructor(calls: Calls, strings: TemplateStringsArray, values: readonly (SqlValue | Sql<unknown>)[]) {
@@ -87,6 +88,14 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
     this.parameters = ([] as SqlValue[]).concat(...parts)
   }
 
+  /**
+   * It was made for these calls, and has not run.
+   * @internal
+   */
+  waitsIn(calls: Calls): boolean {
+    return this.#calls === calls && !this.#hasRun
+  }
+
   /** Awaited, it runs once as a query, however often it is awaited. */
   then<A = RowList<R>, B = never>(
     onRows?: ((rows: RowList<R>) => A | PromiseLike<A>) | null,
@@ -110,16 +119,19 @@ export class Sql<R = Row> implements PromiseLike<RowList<R>> {
 
   /** As awaiting it, with options. */
   query(options?: QueryOptions): Promise<RowList<R>> {
+    this.#hasRun = true
     return this.#calls.query<R>(this.sql, this.parameters, options)
   }
 
   /** For what yields no rows. */
   exec(options?: ExecOptions): Promise<ExecResult> {
+    this.#hasRun = true
     return this.#calls.exec(this.sql, this.parameters, options)
   }
 
   /** The rows as they arrive. */
   stream(options?: QueryOptions): RowStream<R> {
+    this.#hasRun = true
     return this.#calls.stream<R>(this.sql, this.parameters, options)
   }
 

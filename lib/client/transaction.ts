@@ -32,6 +32,7 @@ import { leaderLost } from './pool.js'
 import { sqliteRow } from './refusals.js'
 import type { PreparedText, Session } from './session.js'
 import { firstWord, writesRows } from './sql-text.js'
+import { Sql } from './template.js'
 
 /** SQLite's: when the write lock is taken. `immediate`: at BEGIN. `deferred`: at the first write. */
 export type TransactionMode = 'deferred' | 'immediate' | 'exclusive'
@@ -420,6 +421,12 @@ export class Transaction extends Calls {
   /** @internal */
   async call<T>(callback: (tx: Transaction) => Promise<T>): Promise<T> {
     const value = await callback(this)
+    // postgres.js would run them. Here the rest would be committed without them.
+    if (Array.isArray(value) && value.some((each) => each instanceof Sql && each.waitsIn(this)))
+      throw new DqliteError(
+        'BAD_PARAMETER',
+        'the function of the transaction has returned statements that have not run: return Promise.all(them), or tx.batch(them)',
+      )
     this.#unheard ??= []
     return value
   }

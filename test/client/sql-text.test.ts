@@ -156,8 +156,9 @@ test('a wrong number of values is known where it is certain', (t) => {
   t.is(otherCountOfValues('SELECT ?; SELECT ?', 1), 2)
   t.is(otherCountOfValues('CREATE VIRTUAL TABLE f USING fts4(dc:title)', 0), undefined)
   t.is(otherCountOfValues('CREATE VIRTUAL TABLE f USING fts4(a); INSERT INTO f VALUES (?)', 0), 1)
-  for (const sql of ['SELECT ?1; SELECT ?1', 'SELECT :a; SELECT :a', "SELECT 'it's ?'"])
-    t.is(otherCountOfValues(sql, 7), undefined, sql)
+  t.is(otherCountOfValues('SELECT ?1; SELECT ?2', 2), 3)
+  t.is(otherCountOfValues("SELECT :a, ';', :a; SELECT :a", 1), 2)
+  t.is(otherCountOfValues("SELECT 'it's ?'", 7), undefined)
 })
 
 test('comments without a statement, and a literal of megabytes, are judged as others are', (t) => {

@@ -138,8 +138,32 @@ test('$2 before $1 is refused: it would get the first value', async (t) => {
   ])
     await t.throwsAsync(call, refusal)
   await t.throwsAsync(db.query('SELECT ?, $1', [1, 3]), { message: /^\$1 .* value 2/ })
+  await t.throwsAsync(db.exec('DELETE FROM account WHERE id < $1::int', ['2']), { message: /^\$1::int .* CAST/ })
+  const one = 'UPDATE account SET balance = $1 WHERE id = 0'
+  await t.throwsAsync(db.exec(`${one}; ${one}`, [5]), { message: /has 2 parameters, 1 were given/ })
+  await t.throwsAsync(db.exec(`${one}; ${write}`, [5, 1, 3]), { message: /^\$1 .* value 3/ })
+  await db.exec(`${one}; ${one}; ${one.replace('$1', '$3')}`, [5, 6, 7])
+  t.deepEqual([...(await db.query('SELECT :0 AS a, :1 AS b', [1, 3]))], [{ a: 1, b: 3 }])
+  await t.throwsAsync(db.query('SELECT :0, :2, :1', [1, 2, 3]), { message: /^:2 .* value 2/ })
   const rows = await db.query("SELECT $1, '$3', $2 /* $4 */, $1, $3rd, ?2, sum(balance) FROM account", [7, 8, 9], {
     rowMode: 'array',
   })
   t.deepEqual([...rows], [[7, '$3', 8, 7, 9, 8, 0]])
+})
+
+test('a transaction that returns templates which have not run is rolled back', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  await db.exec('CREATE TABLE t (n)')
+  const inserts = (calls: Calls) => [1, 2].map((n) => calls.sql`INSERT INTO t VALUES (${n})`)
+  const forgetful = db.transaction(async (tx) => {
+    await tx.exec('INSERT INTO t VALUES (0)')
+    return inserts(tx)
+  })
+  await t.throwsAsync(forgetful, { code: 'BAD_PARAMETER', message: /have not run/ })
+  await db.transaction(async (tx) => {
+    const done = inserts(tx)
+    await Promise.all(done)
+    return [...done, ...inserts(db)]
+  })
+  t.deepEqual([...(await db.query('SELECT n FROM t'))], [{ n: 1 }, { n: 2 }])
 })

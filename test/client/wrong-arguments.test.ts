@@ -205,6 +205,7 @@ test('a batch drops nothing of what it is given', async (t) => {
     [[sql, [1], [2], [3]], /statement 2 has 4 parts/],
     [[sql, [1], { key: 'one' }], /statement 2 has 3 parts/],
     [{ sql, parameters: [1], key: 'one' }, /statement 2 has the option key/],
+    [{ sql, parameters: [1], rowMode: 'array' }, /statement 2 has the option rowMode/],
   ] as const)
     await t.throwsAsync(client.batch([[sql, [0]], any(item)]), { code: 'BAD_PARAMETER', message })
   await client.batch([any({ sql, parameters: [4], queryId: 'of a query builder' })])

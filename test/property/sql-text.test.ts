@@ -115,11 +115,14 @@ test.serial('the right number of values is never refused, and every other is', a
     fc.property(statement, fc.nat(3), (sql, given) => {
       const { parameterCount } = statementsIn(sql)[0]!
       if (text.otherCountOfValues(sql, parameterCount) !== undefined) return false
-      return (
-        given === parameterCount ||
-        text.mayBeSeveralStatements(sql) ||
-        text.otherCountOfValues(sql, given) === parameterCount
-      )
+      return given === parameterCount || text.otherCountOfValues(sql, given) === parameterCount
+    }),
+    runs,
+  )
+  await fc.assert(
+    fc.property(scriptOf(statement), (sql) => {
+      const count = statementsIn(sql).reduce((sum, { parameterCount }) => sum + parameterCount, 0)
+      return text.otherCountOfValues(sql, count) === undefined && text.otherCountOfValues(sql, count + 1) === count
     }),
     runs,
   )
