@@ -21,9 +21,6 @@ export interface GoTlsFlags {
 /** For one call, with finding the leader: longer than an election takes. */
 export const timeoutMsDefault = 10_000
 
-/** As with go-dqlite's tools, the flag may be repeated. */
-const together = (more: string, before?: string): string => (before === undefined ? more : `${before},${more}`)
-
 export function addClusterFlags(
   command: Command,
   timeoutMeans = `time for one call, with finding the leader (default: ${timeoutMsDefault})`,
@@ -34,11 +31,9 @@ export function addClusterFlags(
         new Option(
           '-s, --addresses <list>',
           'addresses of some members, separated by commas; or file://FILE, a cluster.yaml',
-        )
-          .env('DQLITE_ADDRESSES')
-          .argParser(together),
+        ).env('DQLITE_ADDRESSES'),
       )
-      .addOption(new Option('--servers <list>').hideHelp().argParser(together))
+      .addOption(new Option('--servers <list>').hideHelp())
       .option('--timeout <ms>', timeoutMeans),
   )
 }

@@ -68,8 +68,8 @@ export class Credentials {
   readonly #warn: (text: string) => void
   readonly #hasFiles: boolean
   #loaded: Loaded
-  /** From `prove` on: the last that has passed. */
-  #proof: { readonly trial: Trial; passed: Loaded } | undefined
+  /** From `prove` on. */
+  #onLoaded: ((loaded: Loaded) => void) | undefined
   #marks: string
   #lookedAtMs: number
   #warned = ''
@@ -146,22 +146,23 @@ export class Credentials {
    * milliseconds: if it fails there is a warning, and the last that has passed is used again.
    */
   async prove(trial: Trial): Promise<void> {
-    const passed = this.#loaded
+    let passed = this.#loaded
     await this.#try(trial, passed)
-    this.#proof = { trial, passed }
-    if (this.#loaded !== passed) void this.#proveAgain(this.#proof)
-  }
-
-  async #proveAgain(proof: { readonly trial: Trial; passed: Loaded }): Promise<void> {
-    const loaded = this.#loaded
-    try {
-      await this.#try(proof.trial, loaded)
-      proof.passed = loaded
-    } catch (error) {
-      if (this.#loaded !== loaded) return // a later one has its own trial
-      this.#loaded = proof.passed
-      this.#warnOfUnused(error)
+    // One after the other: a refusal comes sooner than a success, and would go back behind files that are about to pass.
+    let trials = Promise.resolve()
+    this.#onLoaded = (loaded) => {
+      trials = trials
+        .then(() => this.#try(trial, loaded))
+        .then(
+          () => void (passed = loaded),
+          (error: unknown) => {
+            if (this.#loaded !== loaded) return // a later one has its own trial
+            this.#loaded = passed
+            this.#warnOfUnused(error)
+          },
+        )
     }
+    if (this.#loaded !== passed) this.#onLoaded(this.#loaded)
   }
 
   async #try(trial: Trial, current: Loaded): Promise<void> {
@@ -182,7 +183,7 @@ export class Credentials {
     this.#warned = ''
     if (loaded.digest === this.#loaded.digest) return
     this.#loaded = loaded
-    if (this.#proof !== undefined) void this.#proveAgain(this.#proof)
+    this.#onLoaded?.(loaded)
   }
 
   /** What the certificate of whoever is at this address must be valid for. Throws BAD_OPTION: nothing says. */

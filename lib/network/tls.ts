@@ -136,7 +136,7 @@ const explanations: Readonly<Record<string, string>> = {
 }
 
 /** In words, where we have any: OpenSSL's own have the addresses of its memory in them. */
-function explain(cause: Error): string {
+export function explain(cause: Error): string {
   const { code = '' } = cause as NodeJS.ErrnoException
   const words = explanations[code] ?? alertOf(code)
   return words ?? cause.message.replace(/^[0-9A-F]+:error:/, '').trim()

@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import { duplexPair } from 'node:stream'
 import type { Trial } from './credentials.js'
-import { TlsAcceptor, tlsDial, whyUnauthorized } from './tls.js'
+import { explain, TlsAcceptor, tlsDial, whyUnauthorized } from './tls.js'
 
 /** Nothing is waited for but the loop. Where that stands still for so long, the trial says nothing against the certificate. */
 const trialMsMax = 60_000
@@ -20,7 +20,7 @@ export const trialHandshake: Trial = async (shown, address) => {
   })
   const dialled = tlsDial(() => Promise.resolve(near), shown)(address, { timeoutMs: trialMsMax }).then(
     () => accepted,
-    ({ cause, message }: Error) => (cause === undefined ? undefined : message),
+    ({ cause }: Error) => (cause instanceof Error ? explain(cause) : undefined),
   )
   // An end that has refused may leave the other one waiting.
   const why = await Promise.race([dialled, accepted.then((refusal) => refusal ?? dialled)])

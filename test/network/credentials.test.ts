@@ -7,6 +7,7 @@ import type { AddressInfo } from 'node:net'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import { mock } from 'node:test'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import tls from 'node:tls'
 import { DqliteError } from '../../lib/errors.js'
 import { Credentials } from '../../lib/network/credentials.js'
@@ -206,8 +207,10 @@ test('files that fail their trial give way to the last that have passed', async 
   }
   const verdicts: ((why: string | undefined) => void)[] = []
   const judge = async (why?: string): Promise<void> => {
-    verdicts.shift()!(why)
-    await new Promise((resolve) => setImmediate(resolve))
+    await nextTurn()
+    t.is(verdicts.length, 1, 'one trial at a time')
+    verdicts.pop()!(why)
+    await nextTurn()
   }
   const warnings: string[] = []
   renew()
@@ -222,9 +225,9 @@ test('files that fail their trial give way to the last that have passed', async 
   const good = reloaded() // amid the first trial
   await judge()
   await proof
-  await judge()
   reloaded()
   const last = reloaded()
+  await judge()
   await judge('first')
   t.is(shown(), last, 'its own trial is not over')
   await judge('second')

@@ -385,7 +385,7 @@ test('the loggers of a node and of a client hear that changed files are not used
 test('a certificate that only a handshake refuses: a member does not start with it, and one that runs goes on without it', async (t) => {
   const odd = authority.issue({ names: ['127.0.0.1'], extensions: { '2a0304': '0500' } })
   const dir = temporaryDirectory(t)
-  const message = /other members would refuse .* unhandled critical extension/
+  const message = /other members would refuse .* \(unhandled critical extension\)/
   await t.throwsAsync(start(t, 1, { tls: odd, dir }), { code: 'BAD_OPTION', message })
   t.deepEqual(readdirSync(dir), [])
 
