@@ -31,7 +31,7 @@ export interface SurveyOptions {
   readonly tls?: TlsOptions
 }
 
-/** Beside those that were given. Members beyond are not asked; voters come first. */
+/** Members beyond are not asked; voters come first. */
 const membersMax = 200
 /** Figures have about a hundred bytes for each database. Who says more counts as not answering. */
 const answerBytesMax = 64 * 1024 * 1024
@@ -81,7 +81,7 @@ async function askAll({ addresses, answerTimeoutMs }: SurveyOptions, dialer: Dia
     ]
     due = [...new Set(known)]
       .filter((address) => !answers.has(address))
-      .slice(0, Math.max(0, membersMax + addresses.length - answers.size))
+      .slice(0, Math.max(0, membersMax - answers.size))
   }
   return [...answers.values()]
 }

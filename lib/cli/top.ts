@@ -57,9 +57,8 @@ class Observer {
       ...tlsFromFlags(this.#flags),
     })
     if (diagnosis.verdict === 'healthy') this.#seen.clear()
-    // A survey refuses to begin with what is no address, and asks all that it begins with.
-    for (const { address, role } of diagnosis.members)
-      if (role !== 'spare' && whyUnreachable(address, {}) === undefined) this.#seen.add(address)
+    // A survey refuses to begin with what is no address.
+    for (const { address } of diagnosis.members) if (whyUnreachable(address, {}) === undefined) this.#seen.add(address)
     const look = { diagnosis, answers }
     const report = reportOf(this.#before, look)
     this.#before = look

@@ -122,7 +122,7 @@ export class ClusterCalls {
     if (figures !== undefined && figures.address !== address)
       throw new DqliteError(
         'BAD_PARAMETER',
-        `the node at ${address} calls itself ${figures.address}, and the others would answer it there: add it under that address, or start it with this one`,
+        `the node at ${address} calls itself ${figures.address}, and the others would answer it there: add it under that address, or start it with this one. If all reach it under both, option force (--force) adds it`,
       )
     // Members in common prove nothing: a founder that has founded anew, or was recovered, is one. A present member the leader refuses.
     if (theirs.length > 0 && !ours.some((each) => each.id === id))

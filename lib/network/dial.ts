@@ -47,7 +47,10 @@ export function whyUnreachable(address: string, { dial, tls }: Way): string | un
   const needsHost = tls !== undefined && tls.serverName === undefined
   if (dial !== undefined && !needsHost) return undefined
   try {
-    if (parseAddress(address).kind === 'tcp' || !needsHost) return undefined
+    const parsed = parseAddress(address)
+    if (parsed.kind === 'tcp' ? parsed.port === 0 : address === '@')
+      return badAddress(address, 'it is for listening only').message
+    if (parsed.kind === 'tcp' || !needsHost) return undefined
     return badAddress(address, 'it has no host that a certificate could be valid for, and tls.serverName is missing')
       .message
   } catch (error) {

@@ -91,6 +91,8 @@ test('a member whose address no certificate can be valid for is added only by fo
   const [{ dir, cluster }] = apps as [App]
   for (const [address, message] of [
     ['@nobody', /tls\.serverName is missing.* force/],
+    ['127.0.0.1:0', /for listening only/],
+    ['@', /for listening only/],
     ['127.0.0.1:90044', /there is no port 90044.* force/],
   ] as const)
     await t.throwsAsync(cluster.add({ id: 8, address, role: 'spare' }), { code: 'BAD_PARAMETER', message })

@@ -105,17 +105,16 @@ test('a misspelt option is named, with the one that was meant, though another on
   t.regex(limit.stderr, /did you mean slowStatementMs\?/)
 })
 
-test('addresses that are given twice all count; of another flag the second value is refused', async (t) => {
+test('a second value of a flag is refused where the first would be dropped to some harm', async (t) => {
   const cluster = await startOwnCluster(1)
   t.teardown(() => cluster.stop())
   const [alive, gone] = [cluster.addresses[0]!, `127.0.0.1:${(await freePorts(1))[0]}`]
-  for (const flag of ['-s', '--servers'])
-    t.like(await dqlite('shell', flag, alive, flag, gone, 'app', '.leader'), { status: 0, stdout: `${alive}\n` })
   for (const [words, message] of [
     [['recover', '--dir', 'a', '--dir=b', '--cluster', '[]'], /option --dir is given twice/],
     [['doctor', '--dir', 'a', '--dir', 'b'], /option --dir is given twice/],
     [['cluster', 'add', gone, '--id', '2', '--id', '3', '-s', alive], /option --id is given twice/],
     [['backup', 'app', 'a', '--keep', '30', '--keep', '1', '-s', alive], /option --keep is given twice/],
+    [['cluster', 'remove', '2', '-s', gone, '-s', alive], /option --addresses is given twice/],
     [['demo', '--api', gone, '--db', alive, '--dir', ''], /option --dir is ""/],
   ] as const) {
     const { status, stderr } = await dqlite(...words)

@@ -55,8 +55,12 @@ test('an address that cannot be is refused at once, and one that is listed keeps
   const added = await dqlite('cluster', 'add', listed[1]!, '--id=2', ...servers)
   t.is(added.status, 1)
   t.regex(added.output, /there is no port 90044.*--force/)
-  for (const command of [['cluster', 'status'], ['doctor']]) {
-    const { status, output } = await dqlite(...command, ...servers)
+  for (const command of [
+    ['cluster', 'status', '-s'],
+    ['doctor', '-s'],
+    ['doctor', '--cluster'],
+  ]) {
+    const { status, output } = await dqlite(...command, ...servers.slice(1))
     t.is(status, 0, output)
   }
 })
