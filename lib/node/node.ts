@@ -64,6 +64,8 @@ export interface NodeStatus extends RaftStatus {
  * before would cost an election, and the answers to what is under way.
  */
 const handoverMsMax = 5000
+/** Between two signs of life to a leader whose large message arrives: its election timeout may be shorter than our heartbeat. */
+const arrivingMsMax = 50
 /** A request that was on its way when leadership went away is still answered, by "not leader". */
 const farewellMs = 100
 
@@ -271,7 +273,10 @@ export class Node {
           driver.onMessage(from, address, message)
           allegiance.onHeard(from, address, message, cluster)
         },
-        arriving: { everyMs: limits.heartbeatMs, tell: (...whose) => driver.onArriving(...whose) },
+        arriving: {
+          everyMs: Math.min(limits.heartbeatMs, arrivingMsMax),
+          tell: (...whose) => driver.onArriving(...whose),
+        },
         onSnapshot: (from, address, message, contentBytes, content) =>
           void driver.onSnapshot(from, address, message, contentBytes, content).catch(onInternalError),
         onUnreachable: (to) => driver.onUnreachable(to),

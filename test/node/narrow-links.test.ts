@@ -11,6 +11,9 @@ const bytesPerMs = 50
 
 interface Story {
   readonly limits?: NodeOptions['limits']
+  /** Of the first member, instead. */
+  readonly leaderLimits?: NodeOptions['limits']
+  readonly bytesPerMs?: number
   /** Members behind a narrow link. */
   readonly far: readonly number[]
   readonly act: (steps: {
@@ -20,14 +23,16 @@ interface Story {
 }
 
 /** The third member gets everything, nothing twice, and the first one leads all the time. */
-async function arrivesOnce(t: ExecutionContext, { limits = {}, far, act }: Story): Promise<void> {
+async function arrivesOnce(t: ExecutionContext, story: Story): Promise<void> {
+  const { limits = {}, leaderLimits = limits, far, act } = story
   const cluster = new VirtualCluster()
   const sent = new Map<string, number>()
   cluster.network.onSent = (_, to, bytes) => sent.set(to, (sent.get(to) ?? 0) + bytes)
-  for (const member of far) cluster.network.narrow(addressOf(member), bytesPerMs)
+  for (const member of far) cluster.network.narrow(addressOf(member), story.bytesPerMs ?? bytesPerMs)
   await cluster.run(async () => {
     const nodes: Node[] = []
-    for (const member of members) nodes.push(await cluster.start(member, { limits }))
+    for (const member of members)
+      nodes.push(await cluster.start(member, { limits: member === 1 ? leaderLimits : limits }))
     const [leader, , third] = nodes as [Node, Node, Node]
     let writtenBytes = 0
     await cluster.do(async () => {
@@ -58,6 +63,16 @@ test.serial('a transaction that is under way for many election timeouts is commi
   act: async ({ write, addThird }) => {
     await addThird('voter')
     await write(2 * MB)
+  },
+})
+
+test.serial('also amid a change of the timing, when the leader has less patience than the others', arrivesOnce, {
+  leaderLimits: { heartbeatMs: 30, electionTimeoutMs: 300 },
+  bytesPerMs: 2000,
+  far: [2, 3],
+  act: async ({ write, addThird }) => {
+    await addThird('voter')
+    await write(4 * MB)
   },
 })
 
