@@ -23,7 +23,16 @@ export type Figures = Pick<
   Partial<
     Pick<
       NodeMetrics,
-      'id' | 'address' | 'cluster' | 'conflictIndex' | 'commitIndex' | 'lastApplied' | 'checksum' | 'divergedAt'
+      | 'id'
+      | 'address'
+      | 'brokenWays'
+      | 'electionTimeoutMs'
+      | 'cluster'
+      | 'conflictIndex'
+      | 'commitIndex'
+      | 'lastApplied'
+      | 'checksum'
+      | 'divergedAt'
     >
   >
 

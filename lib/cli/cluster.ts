@@ -97,6 +97,7 @@ export const status = (flags: MembershipFlags): Promise<void> =>
       answerTimeoutMs: answerMs,
       electionMs: millisecondsFrom(flags.timeout),
       ledMs,
+      triesWays: true,
       ...tlsFromFlags(flags),
     })
     const members = await Promise.all(diagnosis.members.map((member) => statusOf(client, member)))

@@ -160,7 +160,13 @@ async function doctorCluster(flags: DoctorFlags): Promise<void> {
   const electionMs =
     seconds === undefined ? 2 * nodeLimits().electionTimeoutMs : 1000 * wholeNumber('--seconds', seconds, 0, 3600)
   const answerTimeoutMs = millisecondsFrom(flags.timeout, answerTimeoutMsDefault)
-  const { diagnosis } = await surveyCluster({ addresses, answerTimeoutMs, electionMs, ...tlsFromFlags(flags) })
+  const { diagnosis } = await surveyCluster({
+    addresses,
+    answerTimeoutMs,
+    electionMs,
+    triesWays: true,
+    ...tlsFromFlags(flags),
+  })
   if (diagnosis.verdict !== 'healthy') process.exitCode = attention
   if (json === true) {
     say(plainJson(diagnosis))

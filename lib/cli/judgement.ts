@@ -153,7 +153,8 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
   )
   const transfer = `run dqlite cluster transfer${heir === undefined ? '' : ` ${heir.server.id}`}.`
   const useless = unheard.length + lost.length + behind.length
-  if (missing.length + unable.length + deaf.length + useless === 0) return judgeHealthy(survey, leader)
+  if (missing.length + unable.length + deaf.length + useless === 0)
+    return judgeWays(survey, leader) ?? judgeHealthy(survey, leader)
   const lacking = [
     ...(missing.length > 0 ? [`missing: ${names(missing)}`] : []),
     ...(full.length > 0 ? [`with a full disk: ${names(serversOf(full))}`] : []),
@@ -208,6 +209,23 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
   )
 }
 
+/** Undefined: none is known to be broken. */
+function judgeWays(survey: Survey, leader: Answer): Judgement | undefined {
+  const { here, voters } = survey
+  const broken = here.flatMap(({ server, figures }) =>
+    voters.flatMap((other) => {
+      const way = figures?.brokenWays?.find(({ to }) => to === String(other.id))
+      return way === undefined ? [] : [`${nameOf(server)} cannot connect to ${nameOf(other)}: ${way.why}`]
+    }),
+  )
+  if (broken.length === 0) return undefined
+  return judged(
+    'degraded',
+    `${leader.address} leads and all ${sayCount(survey)}, but if it fails there may be no other leader: ${broken.join('; ')}. ` +
+      `Look at names, firewalls and certificates between these machines.`,
+  )
+}
+
 function judgeHealthy(survey: Survey, leader: Answer): Judgement {
   const { view, members, answering } = survey
   const standbys = view.filter(({ role }) => role === 'standby')
@@ -254,7 +272,7 @@ function judgeLeaderless(survey: Survey): Judgement {
     `There is no leader although a majority answers (${sayCount(survey)}, ${majority} are needed). ` +
       (named.length > 0
         ? `${named.join(', ')} is named as the leader and does not answer here: either it has just died, and the others elect another one within two ` +
-          `election timeouts, or they reach it and this machine does not. `
+          `election timeouts, or they reach it and this machine does not, or it has no room for another client (connectionsMax). `
         : '') +
       whyNobodyWins(here, missing, majority),
     true,
@@ -434,6 +452,13 @@ function remarksOf({ speaking, members, view, voters, leaders }: Survey): string
       if (answer !== undefined && answer.figures?.disk !== 'failed' && answer.leader?.address !== leaders[0]!.address)
         remarks.push(`${server.address} does not hear the leader: it is cut off from it, or has just started`)
     }
+  const timed = speaking.flatMap(({ address, figures }) =>
+    figures?.electionTimeoutMs === undefined ? [] : [{ address, ms: figures.electionTimeoutMs }],
+  )
+  if (timed.some(({ ms }) => ms !== timed[0]!.ms))
+    remarks.push(
+      `election timeouts differ (${timed.map(({ address, ms }) => `${ms} ms at ${address}`).join(', ')}): an election may wait for the longest, and who has a short one may miss a leader that is there`,
+    )
   if (voters.length === 2) remarks.push('two voters: either one that fails stops writes; three survive a failure')
   return remarks
 }

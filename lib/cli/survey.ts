@@ -5,6 +5,7 @@
  */
 import { Deadline } from '../client/deadline.js'
 import { addressesToAsk, Discovery, membersAt } from '../client/discovery.js'
+import { metricsFormat, waysFormat, waysMsMax } from '../codec/client-protocol.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
 import { dial, parseAddress, type Dial } from '../network/dial.js'
@@ -28,6 +29,8 @@ export interface SurveyOptions {
   readonly electionMs: number
   /** For so long instead, if that is less, once somebody leads. */
   readonly ledMs?: number
+  /** Voters of a cluster that seems healthy are asked to connect to each other, as an election would need it. */
+  readonly triesWays?: boolean
   readonly tls?: TlsOptions
 }
 
@@ -56,18 +59,40 @@ export async function surveyCluster(
     const nowMs = performance.now()
     ledSinceMs = diagnosis.leader === undefined ? undefined : (ledSinceMs ?? nowMs)
     const isOver = nowMs > Math.min(startMs + electionMs, (ledSinceMs ?? Infinity) + ledMs)
+    if (diagnosis.verdict === 'healthy' && options.triesWays === true) {
+      const tried = await withWays(answers, diagnosis, options, dialer)
+      return { answers: tried, diagnosis: judgeSurvey(tried) }
+    }
     if (!diagnosis.mayPass || isOver) return { answers, diagnosis }
     await new Promise((resolve) => setTimeout(resolve, againMs))
   }
 }
 
-async function askAll({ addresses, answerTimeoutMs }: SurveyOptions, dialer: Dial): Promise<MemberAnswer[]> {
-  const discovery = new Discovery({
-    addresses,
-    dial: dialer,
-    probeTimeoutMs: answerTimeoutMs,
-    messageBytesMax: answerBytesMax,
-  })
+const discoveryOf = ({ addresses, answerTimeoutMs }: SurveyOptions, dialer: Dial): Discovery =>
+  new Discovery({ addresses, dial: dialer, probeTimeoutMs: answerTimeoutMs, messageBytesMax: answerBytesMax })
+
+/** Members of C dqlite cannot be asked. One that does not answer this time says nothing of its ways. */
+function withWays(
+  answers: readonly MemberAnswer[],
+  { members }: ClusterDiagnosis,
+  options: SurveyOptions,
+  dialer: Dial,
+): Promise<MemberAnswer[]> {
+  const discovery = discoveryOf(options, dialer)
+  const isVoter = (address: string): boolean => members.some((one) => one.address === address && one.role === 'voter')
+  return Promise.all(
+    answers.map(async (answer) => {
+      const { address, figures } = answer
+      if (figures === undefined || !isVoter(address)) return answer
+      const again = await ask(discovery, address, options.answerTimeoutMs + waysMsMax, waysFormat)
+      return { ...answer, figures: { ...figures, brokenWays: again.figures?.brokenWays ?? [] } }
+    }),
+  )
+}
+
+async function askAll(options: SurveyOptions, dialer: Dial): Promise<MemberAnswer[]> {
+  const { addresses, answerTimeoutMs } = options
+  const discovery = discoveryOf(options, dialer)
   const answers = new Map<string, MemberAnswer>()
   for (let due = [...new Set(addresses)]; due.length > 0;) {
     for (const answer of await Promise.all(due.map((address) => ask(discovery, address, answerTimeoutMs))))
@@ -86,7 +111,12 @@ async function askAll({ addresses, answerTimeoutMs }: SurveyOptions, dialer: Dia
   return [...answers.values()]
 }
 
-async function ask(discovery: Discovery, address: string, timeoutMs: number): Promise<MemberAnswer> {
+async function ask(
+  discovery: Discovery,
+  address: string,
+  timeoutMs: number,
+  format = metricsFormat,
+): Promise<MemberAnswer> {
   const deadline = new Deadline({ timeoutMs, what: `asking ${address}` })
   try {
     const session = await discovery.connectTo(address, deadline)
@@ -97,7 +127,7 @@ async function ask(discovery: Discovery, address: string, timeoutMs: number): Pr
       const servers = await membersAt(session, deadline)
       deadline.restart()
       const startMs = performance.now()
-      const json = await session.metrics(deadline)
+      const json = await session.metrics(deadline, format)
       return {
         address,
         answerMs: performance.now() - startMs,

@@ -238,8 +238,8 @@ export class Session {
   }
 
   /** What this member says of itself, as JSON; `undefined`: it is one of C dqlite's, which know no such thing. */
-  async metrics(deadline: Deadline): Promise<string | undefined> {
-    this.#begin([requestPieces({ type: 'cluster', format: metricsFormat })], deadline)
+  async metrics(deadline: Deadline, format = metricsFormat): Promise<string | undefined> {
+    this.#begin([requestPieces({ type: 'cluster', format })], deadline)
     try {
       const response = this.#decode(await this.#receive())
       const isUnknown = response.type === 'failure' && errorFromWire(response.code, response.message).code === 'PARSE'

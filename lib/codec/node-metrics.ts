@@ -75,6 +75,12 @@ export interface RaftStatus {
   readonly isCatchingUp: boolean
 }
 
+/** A member that another one cannot speak to: its id, and a sentence. */
+export interface BrokenWay {
+  readonly to: string
+  readonly why: string
+}
+
 export type DiskState = 'good' | 'full' | 'slow' | 'stalled' | 'failed'
 
 /**
@@ -92,6 +98,13 @@ export interface NodeMetrics extends RaftStatus {
   readonly leader: { readonly id: string; readonly address: string } | undefined
   /** Ids of members that it last tried in vain to connect to. */
   readonly unreached: readonly string[]
+  /**
+   * Of the other voters, just now. Only for who has asked for that.
+   * @internal
+   */
+  readonly brokenWays?: readonly BrokenWay[]
+  /** Its option, or what `networkLatencyNs` has made of it. Older versions do not say. */
+  readonly electionTimeoutMs?: number
   /** How often it has learned of another leader. */
   readonly leaderChanges: number
   readonly uptimeMs: number
@@ -179,6 +192,8 @@ const kinds: Readonly<Record<keyof NodeMetrics, Kind>> = {
   role: optional('string'),
   leader: optional({ id: 'string', address: 'string' }),
   unreached: listOf('string'),
+  brokenWays: optional(listOf({ to: 'string', why: 'string' })),
+  electionTimeoutMs: optional('number'),
   leaderChanges: 'number',
   uptimeMs: 'number',
   processBytes: 'number',

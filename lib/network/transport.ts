@@ -6,13 +6,16 @@
 import assert from 'node:assert/strict'
 import { entryData } from '../codec/log-entry.js'
 import { encodeInstallSnapshotHeader, encodeMessage } from '../codec/peer-protocol.js'
+import type { BrokenWay } from '../codec/node-metrics.js'
 import { DqliteError } from '../errors.js'
-import type { ClusterId, Entry, Envelope, InstallSnapshot, Message, ServerId } from '../raft/types.js'
+import type { ClusterId, Entry, Envelope, InstallSnapshot, Message, Server, ServerId } from '../raft/types.js'
 import { warningPauseMs } from '../seldom.js'
 import { TurnwiseCrc } from '../turnwise-crc.js'
+import { dial } from './dial.js'
 import { Inbound, type ReceivingOptions } from './inbound.js'
 import type { PeerConnection } from './listener.js'
 import { Outbound, type SendingOptions } from './outbound.js'
+import { Ways } from './ways.js'
 
 export interface TransportOptions extends SendingOptions, ReceivingOptions {
   /** Why whoever said CONNECT is not listened to; undefined: it is. Asked again whenever bytes come. Default: everybody is. */
@@ -47,6 +50,7 @@ export class Transport {
   /** Those who are no members, and were last seen amid a large message; the first that began comes first. */
   readonly #largeStrangers = new Set<ServerId>()
   readonly #warnedAtMs = new Map<ServerId | string, number>()
+  readonly #ways: Ways
   #closing: Promise<void> | undefined
 
   /** Large entries that are being summed. */
@@ -56,6 +60,7 @@ export class Transport {
 
   constructor(options: TransportOptions) {
     this.#options = options
+    this.#ways = new Ways(options.dial ?? dial)
   }
 
   /** With fewer than there are members, each round of a leader would end the connections that it has just begun. */
@@ -151,6 +156,11 @@ export class Transport {
   /** Peers that were to be told something and could not be connected to, the last time that was tried. */
   get unreached(): ServerId[] {
     return [...this.#outbound].filter(([, { hasFailed }]) => hasFailed).map(([id]) => id)
+  }
+
+  /** Those of them to which no new connection can be made now. Their streams are left alone. */
+  findBrokenWays(others: readonly Server[]): Promise<BrokenWay[]> {
+    return this.#ways.findBroken(this.#closing === undefined ? others : [])
   }
 
   /**
@@ -285,7 +295,7 @@ export class Transport {
   async #close(): Promise<void> {
     for (const outbound of this.#outbound.values()) outbound.destroy()
     for (const inbound of this.#inbound.values()) inbound.destroy()
-    await Promise.allSettled(this.#running)
+    await Promise.allSettled([...this.#running, this.#ways.close()])
   }
 
   /** The stream to a server at an address; a new address is a new stream (raft-wire §1.2). */

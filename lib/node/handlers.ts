@@ -9,15 +9,16 @@ import {
   knowsBatch,
   knowsPositions,
   metricsFormat,
+  waysFormat,
   readsAtFollower,
   refusesQuotedTexts,
   requestBytesMask,
   type Request,
 } from '../codec/client-protocol.js'
-import type { NodeMetrics } from '../codec/node-metrics.js'
+import type { BrokenWay, NodeMetrics } from '../codec/node-metrics.js'
 import type { Engine } from '../engine/database.js'
 import { DqliteError, errorKinds } from '../errors.js'
-import type { ConfigurationChange, ServerId } from '../raft/types.js'
+import type { ConfigurationChange, Server, ServerId } from '../raft/types.js'
 import { Batch } from './batch.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Responder } from './responder.js'
@@ -55,6 +56,8 @@ export interface HandlersOptions {
   readonly executor: Executor
   readonly metadata: NodeMetadata
   readonly metrics: () => NodeMetrics
+  /** Never rejects. */
+  readonly findBrokenWays: (others: readonly Server[]) => Promise<BrokenWay[]>
 }
 
 /** Advertised to clients; no client sends heartbeats and no server waits for them (§1.3). */
@@ -111,6 +114,7 @@ export class Handlers {
   readonly #executor: Executor
   readonly #metadata: NodeMetadata
   readonly #metrics: () => NodeMetrics
+  readonly #findBrokenWays: HandlersOptions['findBrokenWays']
 
   constructor(options: HandlersOptions) {
     this.#engine = options.engine
@@ -118,6 +122,7 @@ export class Handlers {
     this.#executor = options.executor
     this.#metadata = options.metadata
     this.#metrics = options.metrics
+    this.#findBrokenWays = options.findBrokenWays
   }
 
   /** Starts the request; its answer comes through `client`, at once or later. `body` holds the parameters. */
@@ -314,8 +319,17 @@ export class Handlers {
 
   #cluster(client: Client, format: bigint): void {
     if (format === metricsFormat) return client.answer(encodeResponse.metrics(JSON.stringify(this.#metrics())))
+    if (format === waysFormat) return this.#ways(client)
     if (format !== 0n && format !== 1n) return client.failure(errorKinds.PARSE.wire, 'unrecognized cluster format')
     client.answer(encodeResponse.servers(this.#replicator.configuration().servers, format === 0n ? 0 : 1))
+  }
+
+  #ways(client: Client): void {
+    const { servers } = this.#replicator.configuration()
+    const others = servers.filter(({ id, role }) => role === 'voter' && id !== this.#replicator.id)
+    const answer = (brokenWays: BrokenWay[]): void =>
+      client.answer(encodeResponse.metrics(JSON.stringify({ ...this.#metrics(), brokenWays })))
+    void this.#findBrokenWays(others).then(later(client, answer))
   }
 
   /** While leadership is handed over the replicator refuses in Raft's own words (§7.9). */

@@ -83,6 +83,7 @@ export function readMetrics(parts: MeasuredParts, withStatements: boolean): Node
     ...driver.report.status,
     leader: leader && { id: String(leader.id), address: leader.address },
     unreached: transport.unreached.filter((peer) => servers.some(({ id }) => id === peer)).map(String),
+    electionTimeoutMs: parts.limits.electionTimeoutMs,
     leaderChanges: counters.leaderChanges,
     uptimeMs: Math.round(performance.now() - parts.startedMs),
     processBytes: processBytes(),

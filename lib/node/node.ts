@@ -286,7 +286,14 @@ export class Node {
       const metadata = { failureDomain: checked.failureDomain, weight: checked.weight }
       const measured = { reporter, startedMs, limits, directory, engine, driver, executor, transport, credentials }
       const metrics = (withStatements = true): NodeMetrics => readMetrics({ ...measured, gateways }, withStatements)
-      const handlers = new Handlers({ engine, replicator: driver, executor, metadata, metrics })
+      const handlers = new Handlers({
+        engine,
+        replicator: driver,
+        executor,
+        metadata,
+        metrics,
+        findBrokenWays: (others) => transport.findBrokenWays(others),
+      })
       const gateways: Gateways = new Gateways({
         asksAddon: seams.asksAddon,
         breaks: clientBreaks,

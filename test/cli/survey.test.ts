@@ -1,7 +1,7 @@
 /** What a running cluster says when it is asked: how far its members are, and why nobody leads. */
 import test from 'ava'
 import { once } from 'node:events'
-import net from 'node:net'
+import net, { type AddressInfo, type Socket } from 'node:net'
 import { mock } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { writeMembers } from '../../lib/app/identity.js'
@@ -10,9 +10,11 @@ import { surveyCluster } from '../../lib/cli/survey.js'
 import { connect } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import type { DqliteError } from '../../lib/errors.js'
+import { dial, type Dial } from '../../lib/network/dial.js'
 import { Node } from '../../lib/node/node.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { freeAddresses, until } from '../app/support.js'
+import { Authority } from '../support/certificates.js'
 import { dqlite } from '../support/command.js'
 import { Firewall } from '../support/firewall.js'
 import { clientOf, startNodes } from '../support/nodes.js'
@@ -194,4 +196,73 @@ test('voters are asked, however many spares are listed before them, and whatever
   await writeMembers(dir, await client.members())
   const listed = await addressesFrom({ servers: `file://${dir}/cluster.yaml` })
   t.deepEqual(listed.slice(0, 3), [first.address, address, spares[1]])
+})
+
+test('a cluster whose followers cannot reach each other is not healthy: no election would succeed', async (t) => {
+  let [blocked, hanging]: (string | undefined)[] = []
+  const held: Socket[] = []
+  await using nowhere = net.createServer((socket) => void held.push(socket.resume()))
+  await once(nowhere.listen(0, '127.0.0.1'), 'listening')
+  const picky: Dial = (address, options) => {
+    if (address === blocked) return Promise.reject(new Error('a firewall is in the way'))
+    return dial(address === hanging ? `127.0.0.1:${(nowhere.address() as AddressInfo).port}` : address, options)
+  }
+  const nodes = await startNodes(t, 3, (id) => (id === 2 ? { dial: picky } : {}))
+  const [first, second, third] = nodes as [Node, Node, Node]
+  const flags = ['-s', first.address, '--timeout=30000']
+  t.like(await dqlite('doctor', ...flags), { status: 0 })
+  blocked = third.address
+  for (const command of [['doctor'], ['cluster', 'status']]) {
+    const { status, stdout } = await dqlite(...command, ...flags)
+    t.is(status, 2)
+    t.regex(stdout, /no other leader: 2 \(\S+\) cannot connect to 3 \(\S+\): .*a firewall is in the way/)
+  }
+
+  ;[blocked, hanging] = [undefined, third.address]
+  const ask = { addresses: [first.address], answerTimeoutMs: 10_000, electionMs: 60_000, triesWays: true }
+  const [{ diagnosis }] = await Promise.all([surveyCluster(ask), surveyCluster(ask)])
+  t.regex(diagnosis.advice, /cannot connect to 3 \(\S+\): it does not answer/)
+  t.is(held.length, 1, 'those who ask meanwhile share the trial')
+  const cutShort = surveyCluster(ask)
+  await until(() => held.length === 2, 'another trial')
+  await second.close()
+  await until(() => held[1]!.closed, 'its end')
+  await cutShort
+})
+
+test('nor one in which a follower refuses the certificate of another', async (t) => {
+  const [old, fresh] = [new Authority('tests only: old'), new Authority('tests only: fresh')]
+  const [names, both] = [['127.0.0.1'], old.cert + fresh.cert]
+  const tls = { ...old.issue({ names }), ca: both }
+  const others = [{ ...fresh.issue({ names }), ca: both }, old.issue({ names })]
+  const addresses = await freeAddresses(3)
+  await using nodes = new AsyncDisposableStack()
+  for (const [i, address] of addresses.entries())
+    nodes.use(
+      await Node.start({
+        id: i + 1,
+        address,
+        dir: temporaryDirectory(t),
+        tls: others[i - 1] ?? tls,
+        onWarning: () => undefined,
+      }),
+    )
+  await using client = await connect({ addresses: [addresses[0]!], tls, timeoutMs: 30_000 })
+  for (const id of [2, 3]) await client.add({ id, address: addresses[id - 1]! })
+  const { diagnosis } = await surveyCluster({
+    addresses,
+    tls,
+    answerTimeoutMs: 10_000,
+    electionMs: 60_000,
+    triesWays: true,
+  })
+  t.is(diagnosis.verdict, 'degraded')
+  t.regex(diagnosis.advice, /2 \S+ cannot connect to 3 \S+: it says: your certificate is not from an authority/)
+  t.regex(diagnosis.advice, /3 \S+ cannot connect to 2 \S+: .* its certificate is not from an authority/)
+})
+
+test('members whose timing differs are remarked on', async (t) => {
+  const nodes = await startNodes(t, 2, (id) => ({ limits: { electionTimeoutMs: 3000 * id } }))
+  const { diagnosis } = await surveyCluster({ addresses: [nodes[0]!.address], answerTimeoutMs: 10_000, electionMs: 0 })
+  t.regex(diagnosis.remarks.join('\n'), /election timeouts differ \(3000 ms at \S+, 6000 ms at \S+\)/)
 })

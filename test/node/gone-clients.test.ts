@@ -34,7 +34,14 @@ for (const [what, { request, cause }] of Object.entries(waits))
     await cause(server)
     const { engine, replicator, executor } = server
     const metadata = { failureDomain: 0, weight: 0 }
-    const handlers = new Handlers({ engine, replicator, executor, metadata, metrics: () => t.fail() })
+    const handlers = new Handlers({
+      engine,
+      replicator,
+      executor,
+      metadata,
+      metrics: () => t.fail(),
+      findBrokenWays: () => t.fail(),
+    })
     const handle = executor.open('test', false)
     t.teardown(() => handle.close())
     const askAndLeave = (): WeakRef<object>[] => {
