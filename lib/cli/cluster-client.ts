@@ -8,7 +8,7 @@ import { Client, type ClientOptions } from '../client/client.js'
 import type { InternalOptions } from '../client/client-options.js'
 import { addressesToAsk } from '../client/discovery.js'
 import { DqliteError } from '../errors.js'
-import { whyUnreachable, type Way } from '../network/dial.js'
+import { whyUnreachable, type DialRules } from '../network/dial.js'
 import { clientOptions } from '../options.js'
 import { timeoutMsDefault, type ClusterFlags, type GoTlsFlags } from './cluster-flags.js'
 import { wholeNumber } from './flag-values.js'
@@ -63,7 +63,7 @@ export async function runOnce<T>(client: Client, act: (interrupted: AbortSignal)
 }
 
 /** `--servers` comes first: `addresses` may be what DQLITE_ADDRESSES says. */
-export async function addressesFrom(flags: ClusterFlags, way: Way = tlsFromFlags(flags)): Promise<string[]> {
+export async function addressesFrom(flags: ClusterFlags, rules: DialRules = tlsFromFlags(flags)): Promise<string[]> {
   const list = flags.servers ?? flags.addresses
   if (list === undefined)
     throw new DqliteError(
@@ -88,7 +88,7 @@ export async function addressesFrom(flags: ClusterFlags, way: Way = tlsFromFlags
     throw new DqliteError('BAD_OPTION', `${file} is missing or names no members; it should be a cluster.yaml`)
   // One member that nobody can reach must not keep from removing it. If all are such, the client says why.
   const all = addressesToAsk(members)
-  const reachable = all.filter((address) => whyUnreachable(address, way) === undefined)
+  const reachable = all.filter((address) => whyUnreachable(address, rules) === undefined)
   return reachable.length > 0 ? reachable : all
 }
 

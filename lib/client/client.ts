@@ -580,7 +580,7 @@ export class Client extends Calls {
       pool: this.#pool,
       timeoutMs,
       cut: this.#cutApart.signal,
-      way: this.#options,
+      dialRules: this.#options,
     }
     return this.#leases.inSteps(({ lend }) => act(new ClusterCalls(lend, reach)))
   }

@@ -6,7 +6,7 @@ import { badResponse, roles, type ClientRequest, type ResponseType } from '../co
 import { MessageTooLong } from '../codec/message-stream.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, ifAnswered, toldToCaller } from '../errors.js'
-import { whyUnreachable, type Way } from '../network/dial.js'
+import { whyUnreachable, type DialRules } from '../network/dial.js'
 import { checkedFlag, isUint64, ownOptions, refuseUnknown, shown } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { run, type Call, type Executor } from './call-executor.js'
@@ -38,7 +38,7 @@ interface Reach {
   readonly timeoutMs: number
   /** Ends calls on connections of their own. */
   readonly cut: AbortSignal
-  readonly way: Way
+  readonly dialRules: DialRules
 }
 
 export class ClusterCalls {
@@ -99,7 +99,7 @@ export class ClusterCalls {
    * cluster has an id, and a recovery keeps it (decision 36).
    */
   async #checkNewcomer(id: ServerId, address: string, options: CallOptions): Promise<void> {
-    const why = whyUnreachable(address, this.#reach.way)
+    const why = whyUnreachable(address, this.#reach.dialRules)
     if (why !== undefined)
       throw new DqliteError(
         'BAD_PARAMETER',

@@ -37,13 +37,13 @@ export function parseAddress(address: string): ParsedAddress {
 }
 
 /** What decides which addresses there can be: own dials have their own grammar, and TLS needs a name to ask a certificate for. */
-export interface Way {
+export interface DialRules {
   readonly dial?: unknown
   readonly tls?: { readonly serverName?: string | undefined } | undefined
 }
 
 /** Undefined: somebody may be reached there. A leader takes any text for the address of a member, so lists of them may have others. */
-export function whyUnreachable(address: string, { dial, tls }: Way): string | undefined {
+export function whyUnreachable(address: string, { dial, tls }: DialRules): string | undefined {
   const needsHost = tls !== undefined && tls.serverName === undefined
   if (dial !== undefined && !needsHost) return undefined
   try {
