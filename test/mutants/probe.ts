@@ -37,7 +37,7 @@ const probes: Readonly<Record<Tool, Probe>> = {
   crowds: { run: (seed) => simulateNodes({ seed, crowds: true }) },
   /** Crowds among the seeds in most of which the addon answers what comes again. */
   addon: {
-    from: [10_037, 10_131],
+    from: [10_037, 10_131, 11_061],
     run: (seed) => simulateNodes({ seed: laterSeedMin + seed, crowds: true, brief: true }),
   },
   /** The same, as apps that give each other their roles. */
