@@ -45,10 +45,11 @@ const createKeys = [
 const leadersNowMs = "strftime('%s') * 1000"
 const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at >= (?1 >= ${believableMs}) * ${believableMs} AND at < min(?1, ${leadersNowMs}) - ${keepMs} ORDER BY at LIMIT ${expiredMax})`
 const insertKey = `INSERT INTO ${keysTable} (key, at, write, value) VALUES (?, max(?, ${leadersNowMs}), ?, ?)`
-const startWrite = `INSERT INTO ${keysTable} (key, at, write) VALUES (?, max(?, ${leadersNowMs}), ?)`
+const startWrite = `INSERT OR ABORT INTO ${keysTable} (key, at, write) VALUES (?, max(?, ${leadersNowMs}), ?)`
 /** What is no INSERT, UPDATE or DELETE repeats the changes of the last one, which would be that of the key. */
 const changeNothing = `DELETE FROM ${keysTable} WHERE 0`
-const storeResult = `UPDATE ${keysTable} SET changes = changes(), last_rowid = last_insert_rowid() WHERE key = ?`
+/** An upsert, as SQLite compiles that only if keys are unique: in a table that somebody has copied they may not be. */
+const storeResult = `${startWrite} ON CONFLICT (key) DO UPDATE SET changes = changes(), last_rowid = last_insert_rowid()`
 const findResult = `SELECT write, changes, last_rowid FROM ${keysTable} WHERE key = ?`
 const findValue = `SELECT write, value FROM ${keysTable} WHERE key = ?`
 
@@ -91,12 +92,13 @@ function checkSameWrite(key: string, found: string, wanted: string): void {
 /** The statements of one keyed write, for one batch; the result is that of the last but one. */
 function keyedWrite(key: string, sql: string, parameters: Parameters, expires: boolean): BatchItem[] {
   const now = Date.now()
+  const row = [key, now, nameOfWrite(sql, parameters)]
   return [
     ...(expires ? [[expireKeys, [now]] as const] : []),
-    [startWrite, [key, now, nameOfWrite(sql, parameters)]],
+    [startWrite, row],
     ...(writesRows(sql) ? [] : [changeNothing]),
     [sql, parameters],
-    [storeResult, [key]],
+    [storeResult, row],
   ]
 }
 const keyedWriteIndex = -2
@@ -166,7 +168,7 @@ export async function execOnce(
           const row = await storedResult(batch, key, left())
           if (row !== undefined) return resultOf(row, key, [sql, values], rowOptions)
         } else if (isKeysMissing(error)) creation = batchStatements(createKeys, {})
-        else throw withoutPlace(error)
+        else throw explained(error, statements.length + creation.length)
       }
     }
   } finally {
@@ -174,9 +176,16 @@ export async function execOnce(
   }
 }
 
-/** The caller has sent one statement, and knows of no batch. */
-function withoutPlace(error: unknown): unknown {
-  if (error instanceof DqliteError) error.message = error.message.replace(/^statement \d+ of \d+: /, '')
+/** The caller has sent one statement, and knows of no batch, whose last one is `storeResult`. */
+function explained(error: unknown, count: number): unknown {
+  if (!(error instanceof DqliteError)) return error
+  if (error.message.startsWith(`statement ${count} of ${count}: ON CONFLICT clause does not match`))
+    return new DqliteError(
+      'BAD_OPTION',
+      `option key: table ${keysTable} would take a key twice, so nothing was written; mend it by CREATE UNIQUE INDEX ${keysTable}_key ON ${keysTable} (key)`,
+      { cause: error },
+    )
+  error.message = error.message.replace(/^statement \d+ of \d+: /, '')
   return error
 }
 

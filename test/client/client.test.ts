@@ -162,7 +162,7 @@ test('a write with a key has one time limit for all its steps', async (t) => {
     return ++tries === 1 ? connection.fail(1, 'no such table: dqlite_keys') : undefined
   })
   await failure(t, clientOf(t, [server]).exec('INSERT', [], { key: 'first', timeoutMs: 500 }))
-  t.is(server.asked('UPDATE dqlite_keys'), 0)
+  t.is(server.asked('DO UPDATE SET changes'), 0)
 })
 
 test('reads are repeated, also after their connection broke; what may write is not', async (t) => {

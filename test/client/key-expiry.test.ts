@@ -74,3 +74,19 @@ test.serial('a first write with a key that fails leaves the database empty, as a
   await t.throwsAsync(db.exec('INSERT INTO a VALUES (1)', [], { key: 'k' }), { message: 'no such table: a' })
   t.deepEqual([...(await db.query('SELECT name FROM sqlite_schema'))], [])
 })
+
+test.serial('a table of keys that would take a key twice is refused, and nothing is written', async (t) => {
+  const db = clientOf(t, await startNodes(t, 1))
+  const write = () => db.exec('INSERT INTO a VALUES (1)', [], { key: 'k' })
+  await db.exec('CREATE TABLE a(x)')
+  await write()
+  await db.exec('ALTER TABLE dqlite_keys RENAME TO old; CREATE TABLE dqlite_keys AS SELECT * FROM old')
+  await t.throwsAsync(write(), { code: 'BAD_OPTION', message: /CREATE UNIQUE INDEX .* ON dqlite_keys \(key\)/ })
+  await db.exec('CREATE UNIQUE INDEX one ON dqlite_keys (key)')
+  t.deepEqual(await write(), { changes: 1, lastInsertRowid: 1 })
+  await db.exec(`DROP TABLE dqlite_keys;
+    CREATE TABLE dqlite_keys (key PRIMARY KEY ON CONFLICT REPLACE, at, write, changes, last_rowid, value);
+    INSERT INTO dqlite_keys SELECT * FROM old`)
+  t.deepEqual(await write(), { changes: 1, lastInsertRowid: 1 })
+  t.is((await db.query('SELECT 1 FROM a')).length, 1)
+})
