@@ -5,7 +5,7 @@ import os from 'node:os'
 import type { ClientOptions } from '../client/client.js'
 import { DqliteError } from '../errors.js'
 import { checkLogger } from '../logger.js'
-import { parseAddress } from '../network/dial.js'
+import { whyUnreachable } from '../network/dial.js'
 import type { NodeOptions } from '../node/node-options.js'
 import { extensionsFromOptions, functionsFromOptions } from '../node/sql-functions.js'
 import { appLimits, checkDirectory, isUint64, shown, type AppLimits } from '../options.js'
@@ -117,15 +117,11 @@ export function ownAdditionsToSql({ functions, extensions }: AppOptions): Pick<A
   return { functions: { ...functions }, extensions: extensionsFromOptions(extensions) }
 }
 
-/** Own dials have their own grammar. */
 function checkAddress(name: string, address: unknown, { dial }: AppOptions): void {
   if (typeof address !== 'string' || address === '')
     throw new DqliteError('BAD_OPTION', `option ${name} is ${shown(address)}; it must be host:port`)
-  if (dial !== undefined) return
-  const parsed = parseAddress(address)
-  if (parsed.kind === 'tcp' && parsed.port === 0)
-    throw new DqliteError('BAD_OPTION', `option ${name} is ${address}; others need its port to reach it`)
-  if (address === '@') throw new DqliteError('BAD_OPTION', `option ${name} is @; others need its name to reach it`)
+  const why = whyUnreachable(address, { dial })
+  if (why !== undefined) throw new DqliteError('BAD_OPTION', `option ${name}: ${why}`)
 }
 
 export function nodeOptions(options: AppOptions): Omit<NodeOptions, 'id' | 'address' | 'dir'> {

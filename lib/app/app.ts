@@ -9,7 +9,7 @@ import { EventEmitter } from 'node:events'
 import type { Duplex } from 'node:stream'
 import { callOptionNames, type CallOptions } from '../client/call-options.js'
 import { Client, type ClientOptions, type SlowCall } from '../client/client.js'
-import { Deadline, forAWhile, Latch } from '../client/deadline.js'
+import { checkedTimeout, Deadline, forAWhile, Latch } from '../client/deadline.js'
 import { addressesToAsk, isAmong, SearchLine } from '../client/discovery.js'
 import { fixedPath } from '../directories.js'
 import { DqliteError, ifAnswered } from '../errors.js'
@@ -494,23 +494,26 @@ export class App extends EventEmitter<AppEvents> {
   // ------------------------------------------------------------------------------------------------ the end
 
   /**
-   * Lets the calls end that were made, gives role and leadership to others (for at most `handoverMs`), stops. Calls get the
-   * `timeoutMs` of their database, 15 s by default; `db.close({ timeoutMs })` beforehand cuts them sooner. Never fails because
-   * nobody could take over: the others then replace this member. Twice is fine.
+   * Lets the calls end that were made, gives role and leadership to others (for at most `handoverMs`), stops. Calls may take
+   * `timeoutMs` (default: that of their database, 15 s), and are then cut as by `db.close`. Never fails because nobody could take
+   * over: the others then replace this member. BAD_OPTION closes nothing. Twice is fine; the first limit counts.
    */
-  close(): Promise<void> {
+  async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
+    refuseUnknown('close', options, { timeoutMs: true })
+    const { timeoutMs } = options
+    const grace = timeoutMs === undefined ? {} : { timeoutMs: checkedTimeout(timeoutMs) }
     // Signals are forgotten last: one that comes meanwhile waits for the end.
-    this.#closing ??= this.#close().finally(this.#forgetSignals)
+    this.#closing ??= this.#close(grace).finally(this.#forgetSignals)
     return this.#closing
   }
 
-  async #close(): Promise<void> {
+  async #close(grace: { readonly timeoutMs?: number }): Promise<void> {
     this.#ready.release(new DqliteError('CLOSED', 'the app is closed'))
     await this.#leaving
     const hasLeft = this.#leaving !== undefined
     await this.#membership.stop()
     // Our own calls first, while the leader is where it was. Those that have outlasted `#leave` have no answer to wait for.
-    const options = hasLeft ? { timeoutMs: 0 } : {}
+    const options = hasLeft ? { timeoutMs: 0 } : grace
     const databases = Promise.all(this.#clients.map((client) => client.close(options)))
     await ownCalls(databases)
     if (!hasLeft) await this.#handOver()

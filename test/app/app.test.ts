@@ -182,6 +182,25 @@ test('a transaction that does not end does not keep a leader in office that clos
   await closing
 })
 
+test('close cuts calls after its own timeoutMs, and what it refuses closes nothing', async (t) => {
+  const [app] = (await openApps(t, 1)).apps as [App]
+  const db = app.db('t', { timeoutMs: 3_600_000 })
+  await t.throwsAsync(app.close({ timeout: 0 } as never), { code: 'BAD_OPTION', message: /timeoutMs/ })
+  await t.throwsAsync(app.close({ timeoutMs: -1 }), { code: 'BAD_OPTION' })
+  const [opened, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const cut = t.throwsAsync(
+    db.transaction(() => {
+      opened.resolve()
+      return ended.promise
+    }),
+    { code: 'CLOSED' },
+  )
+  await opened.promise
+  await app.close({ timeoutMs: 0 })
+  ended.resolve()
+  await cut
+})
+
 test('when the leader is gone without a word, another member leads, and its app says so', async (t) => {
   const { apps } = await openApps(t, 3)
   await allSee(apps, 'voter,voter,voter')
@@ -978,7 +997,7 @@ const refusals: [options: Record<string, unknown>, text: string][] = [
     'Where to listen is option bind',
   ]),
   [{ dir: 'd', weight: -1 }, 'option weight is -1'],
-  [{ dir: 'd', address: '@' }, 'option address is @'],
+  [{ dir: 'd', address: '@' }, 'option address: address "@" cannot be used: it is for listening only'],
   [{ dir: 'd', leaderDomain: 'west' }, 'option leaderDomain is "west"'],
   [{ dir: 'd', busyTimeoutMs: 1 }, 'busyTimeoutMs of an app belongs into limits'],
   [{ dir: 'd', limits: { busyTimeout: 1 } }, 'limits has no option busyTimeout; did you mean busyTimeoutMs?'],
