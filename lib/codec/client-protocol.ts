@@ -38,9 +38,8 @@ export const requestBytesMask = 0x7fff_fc00
  * answers with its members; a request of its own would stop some versions (docs/decisions/0025).
  */
 export const metricsFormat = 200n
-/** The same, after it has tried its ways to the other voters, for so long at most. */
+/** The same, after it has tried its ways to the other voters. */
 export const waysFormat = 201n
-export const waysMsMax = 5000
 
 /** The client protocol's numbers. Raft's configuration has others (raft-wire §4.3). */
 export const roles: readonly Role[] = ['voter', 'standby', 'spare']

@@ -3,39 +3,41 @@
  * certificate between them would show only in the election that needs them. Does not know who asks, nor what follows from it.
  */
 import type { Duplex } from 'node:stream'
-import { decodeResponse, encodeHandshake, encodeRequest, waysMsMax } from '../codec/client-protocol.js'
+import { decodeResponse, encodeHandshake, encodeRequest } from '../codec/client-protocol.js'
 import { MessageStream } from '../codec/message-stream.js'
 import type { BrokenWay } from '../codec/node-metrics.js'
 import { messageOf } from '../errors.js'
 import { configurationBytesMax, type Server } from '../raft/types.js'
 import type { Dial } from './dial.js'
 
+/** Of a trial, and so what the answer to CLUSTER with `waysFormat` may take longer than others. */
+export const waysMsMax = 5000
+
 export class Ways {
   readonly #dial: Dial
   readonly #attempts = new Set<AbortController>()
-  /** All who ask meanwhile share it: however many they are, there is one connection to each. */
-  #trial: Promise<BrokenWay[]> | undefined
+  /** By address. All who ask meanwhile share it: however many they are, there is one connection to each. */
+  readonly #trials = new Map<string, Promise<string | undefined>>()
 
   constructor(dial: Dial) {
     this.#dial = dial
   }
 
   /** Never rejects; takes `waysMsMax` at most. */
-  findBroken(others: readonly Server[]): Promise<BrokenWay[]> {
-    this.#trial ??= Promise.all(others.map((server) => this.#try(server))).then((found) => {
-      this.#trial = undefined
-      return found.flat()
-    })
-    return this.#trial
+  async findBroken(others: readonly Server[]): Promise<BrokenWay[]> {
+    const begin = (address: string) => this.#try(address).finally(() => this.#trials.delete(address))
+    const whys = await Promise.all(others.map(({ address }) => this.#trials.getOrInsertComputed(address, begin)))
+    return whys.flatMap((why, i) => (why === undefined ? [] : { to: String(others[i]!.id), why }))
   }
 
-  /** Ends the trial that is under way. */
+  /** Ends the trials that are under way. */
   async close(): Promise<void> {
     for (const attempt of this.#attempts) attempt.abort()
-    await this.#trial
+    await Promise.all(this.#trials.values())
   }
 
-  async #try({ id, address }: Server): Promise<BrokenWay[]> {
+  /** Why it is broken. */
+  async #try(address: string): Promise<string | undefined> {
     const attempt = new AbortController()
     const { signal } = attempt
     this.#attempts.add(attempt)
@@ -45,9 +47,9 @@ export class Ways {
       socket = await this.#dial(address, { timeoutMs: waysMsMax, signal })
       signal.throwIfAborted()
       await ask(socket, endMs - performance.now(), signal)
-      return []
+      return undefined
     } catch (error) {
-      return [{ to: String(id), why: messageOf(error) }]
+      return messageOf(error)
     } finally {
       this.#attempts.delete(attempt)
       socket?.destroy()
