@@ -8,7 +8,7 @@ import { Client, type ClientOptions } from '../client/client.js'
 import type { InternalOptions } from '../client/client-options.js'
 import { addressesToAsk } from '../client/discovery.js'
 import { DqliteError } from '../errors.js'
-import { whyUnreachable, type DialRules } from '../network/dial.js'
+import { parseAddress, whyUnreachable, type DialRules } from '../network/dial.js'
 import { clientOptions } from '../options.js'
 import { timeoutMsDefault, type ClusterFlags, type GoTlsFlags } from './cluster-flags.js'
 import { wholeNumber } from './flag-values.js'
@@ -62,9 +62,9 @@ export async function runOnce<T>(client: Client, act: (interrupted: AbortSignal)
   }
 }
 
-/** `--servers` comes first: `addresses` may be what DQLITE_ADDRESSES says. */
+/** Throws BAD_OPTION. */
 export async function addressesFrom(flags: ClusterFlags, rules: DialRules = tlsFromFlags(flags)): Promise<string[]> {
-  const list = flags.servers ?? flags.addresses
+  const list = flags.addresses
   if (list === undefined)
     throw new DqliteError(
       'BAD_OPTION',
@@ -74,6 +74,7 @@ export async function addressesFrom(flags: ClusterFlags, rules: DialRules = tlsF
     const parts = list.split(',').map((address) => address.trim())
     if (parts.includes(''))
       throw new DqliteError('BAD_OPTION', `option --addresses is ${JSON.stringify(list)}; it must be HOST:PORT,…`)
+    for (const part of parts) parseAddress(part)
     return parts
   }
   if (!list.startsWith(storePrefix) || list.includes(','))

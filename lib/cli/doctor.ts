@@ -20,8 +20,6 @@ import { plainJson, say, sayTable } from './output.js'
 import { tlsFromFlags } from './tls-flags.js'
 
 export interface DoctorFlags extends ClusterFlags {
-  /** An older name of `addresses`. */
-  readonly cluster?: string
   readonly id?: string
   readonly repair?: boolean
   readonly json?: boolean
@@ -33,7 +31,7 @@ const answerTimeoutMsDefault = 2000
 const attention = 2
 
 export async function doctor(dir: string | undefined, flags: DoctorFlags): Promise<void> {
-  const asksCluster = (flags.cluster ?? flags.servers ?? flags.addresses) !== undefined
+  const asksCluster = flags.addresses !== undefined
   if ((dir === undefined) !== asksCluster)
     throw new DqliteError('BAD_OPTION', 'doctor takes a data directory, or -s with addresses of members')
   if (dir === undefined) await doctorCluster(flags)
@@ -150,13 +148,13 @@ async function withMount(diagnosis: DirectoryDiagnosis): Promise<DirectoryDiagno
 // ------------------------------------------------------------------------------------------------------ cluster
 
 async function doctorCluster(flags: DoctorFlags): Promise<void> {
-  const { repair, json, id, seconds, cluster } = flags
+  const { repair, json, id, seconds } = flags
   if (repair === true || id !== undefined)
     throw new DqliteError('BAD_OPTION', '--repair and --id are for a data directory: a running cluster repairs itself')
   // A look at a directory need not load the client.
   const { addressesFrom, millisecondsFrom } = await import('./cluster-client.js')
   const { surveyCluster } = await import('./survey.js')
-  const addresses = await addressesFrom(cluster === undefined ? flags : { ...flags, servers: cluster })
+  const addresses = await addressesFrom(flags)
   const electionMs =
     seconds === undefined ? 2 * nodeLimits().electionTimeoutMs : 1000 * wholeNumber('--seconds', seconds, 0, 3600)
   const answerTimeoutMs = millisecondsFrom(flags.timeout, answerTimeoutMsDefault)

@@ -9,7 +9,7 @@ import { readFileSync } from 'node:fs'
 import { asLine } from '../logger.js'
 import type { BackupFlags } from './backup.js'
 import type { AddFlags, MembershipFlags } from './cluster.js'
-import { addClusterFlags, timeoutMsDefault } from './cluster-flags.js'
+import { addClusterFlags, addNameOfAddresses, timeoutMsDefault } from './cluster-flags.js'
 import type { BenchmarkFlags } from './benchmark.js'
 import type { DemoFlags } from './demo.js'
 import type { DirectoryFlags, RecoverFlags } from './directory.js'
@@ -257,9 +257,11 @@ program
   .option('--force', 'even if another member is better, or none was compared: what only the others have is lost')
   .action(async (flags: RecoverFlags) => (await import('./directory.js')).recover(flags))
 
-addClusterFlags(takesDirectory(program.command('doctor')), 'time for one answer of one member (default: 2000)')
+addClusterFlags(
+  addNameOfAddresses(takesDirectory(program.command('doctor')), 'cluster'),
+  'time for one answer of one member (default: 2000)',
+)
   .description('explain a data directory, or a running cluster, and what is safe to do; status 2 if something is wrong')
-  .addOption(new Option('--cluster <list>').hideHelp())
   .option('--seconds <s>', 'how long a majority without a leader is asked again (default: two election timeouts)')
   .option('--id <n>', 'id of the member whose directory it is')
   .option('--repair', 'do what is safe; damaged files are moved aside, never deleted')

@@ -5,12 +5,13 @@
  */
 import { Deadline } from '../client/deadline.js'
 import { addressesToAsk, Discovery, membersAt } from '../client/discovery.js'
-import { metricsFormat, waysFormat, waysMsMax } from '../codec/client-protocol.js'
+import { metricsFormat, waysFormat } from '../codec/client-protocol.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
-import { dial, parseAddress, type Dial } from '../network/dial.js'
+import { dial, type Dial } from '../network/dial.js'
 import { Credentials } from '../network/credentials.js'
 import { tlsDial } from '../network/tls.js'
+import { waysMsMax } from '../network/ways.js'
 import type { TlsOptions } from '../options.js'
 import { isLeaders, isSpareIn, type Answer } from './answers.js'
 import { judgeSurvey, type ClusterDiagnosis } from './judgement.js'
@@ -43,7 +44,6 @@ const againMs = 250
 export async function surveyCluster(
   options: SurveyOptions,
 ): Promise<{ answers: MemberAnswer[]; diagnosis: ClusterDiagnosis }> {
-  for (const address of options.addresses) parseAddress(address)
   const dialer = options.tls === undefined ? dial : tlsDial(dial, new Credentials(options.tls))
   const { electionMs, ledMs = electionMs } = options
   const startMs = performance.now()

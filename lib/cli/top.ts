@@ -3,7 +3,6 @@
  * terminal and its keys. What is shown is top-view.ts's.
  */
 import { DqliteError } from '../errors.js'
-import { whyUnreachable } from '../network/dial.js'
 import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { asLine } from '../logger.js'
@@ -57,8 +56,7 @@ class Observer {
       ...tlsFromFlags(this.#flags),
     })
     if (diagnosis.verdict === 'healthy') this.#seen.clear()
-    // A survey refuses to begin with what is no address.
-    for (const { address } of diagnosis.members) if (whyUnreachable(address, {}) === undefined) this.#seen.add(address)
+    for (const { address } of diagnosis.members) this.#seen.add(address)
     const look = { diagnosis, answers }
     const report = reportOf(this.#before, look)
     this.#before = look

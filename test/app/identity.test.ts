@@ -63,7 +63,7 @@ test('a list of members that cannot be read says why, and only that of a directo
     [`${first}\tRole: 0\n`, /not YAML.* line 3, column \d$/],
   ] as const) {
     writeFileSync(file, content)
-    const { cause } = await t.throwsAsync(addressesFrom({ servers: `file://${file}` }), { code: 'BAD_OPTION' })
+    const { cause } = await t.throwsAsync(addressesFrom({ addresses: `file://${file}` }), { code: 'BAD_OPTION' })
     t.regex(String(cause), why)
     t.notRegex(String(cause), /deleted/)
     await t.throwsAsync(readMembers(dir), { code: 'DATA_CORRUPT', message: /may be deleted/ })

@@ -115,6 +115,8 @@ test('a second value of a flag is refused where the first would be dropped to so
     [['cluster', 'add', gone, '--id', '2', '--id', '3', '-s', alive], /option --id is given twice/],
     [['backup', 'app', 'a', '--keep', '30', '--keep', '1', '-s', alive], /option --keep is given twice/],
     [['cluster', 'remove', '2', '-s', gone, '-s', alive], /option --addresses is given twice/],
+    [['cluster', 'remove', '2', '--servers', gone, '-s', alive], /option --addresses is given twice/],
+    [['doctor', '--cluster', gone, '-s', alive], /option --addresses is given twice/],
     [['demo', '--api', gone, '--db', alive, '--dir', ''], /option --dir is ""/],
   ] as const) {
     const { status, stderr } = await dqlite(...words)

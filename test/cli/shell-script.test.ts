@@ -139,7 +139,11 @@ test('a dump keeps the bytes of a text that is not UTF-8', async (t) => {
 
 async function sessionOf(servers: string, database: string, write: (part: string) => void): Promise<ShellSession> {
   const memory = new ShellMemory()
-  const client = await clientFromFlags({ servers, timeout: '120000' }, { database }, { onSession: memory.onConnection })
+  const client = await clientFromFlags(
+    { addresses: servers, timeout: '120000' },
+    { database },
+    { onSession: memory.onConnection },
+  )
   const nothing = (): undefined => undefined
   return new ShellSession({
     client,
@@ -359,7 +363,7 @@ test('a comment at the end of a statement does not swallow the semicolon of .sch
 
 test('a dump closes a comment that a view or an index has left open', async (t) => {
   const [address] = cluster.addresses as [string]
-  await using client = await clientFromFlags({ servers: address }, { database: 'unclosed' })
+  await using client = await clientFromFlags({ addresses: address }, { database: 'unclosed' })
   await client.exec('CREATE TABLE t (a)')
   await client.exec('CREATE INDEX i ON t (a) /* -- open')
   await client.exec('CREATE VIEW v AS SELECT 1 /* open')
@@ -498,7 +502,7 @@ test.serial('a refused row names its own line, whatever its table does on a conf
 
 test.serial('a script is not far ahead of whoever reads its output, which would pile up in its memory', async (t) => {
   const [address] = cluster.addresses as [string]
-  await using client = await clientFromFlags({ servers: address }, { database: 'slow' })
+  await using client = await clientFromFlags({ addresses: address }, { database: 'slow' })
   const rows = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 8) SELECT zeroblob(500000) FROM n'
   const script = `${rows}; CREATE TABLE late (a)`
   const child = spawn(process.execPath, [cliPath, 'shell', '-s', address, '--mode', 'csv', 'slow', script])

@@ -110,10 +110,12 @@ test('cluster status ends with 2 where all disks are full', async (t) => {
 })
 
 test('an address that is none is refused before anybody is asked', async (t) => {
-  await t.throwsAsync(surveyCluster({ addresses: ['no:such:address'], answerTimeoutMs: 1, electionMs: 0 }), {
-    code: 'BAD_OPTION',
-    message: /no:such:address/,
-  })
+  const [node] = await startNodes(t, 1)
+  for (const command of ['doctor', 'top']) {
+    const { status, stdout, stderr } = await dqlite(command, '-s', `${node!.address},no:such:address`)
+    t.deepEqual([status, stdout], [1, ''])
+    t.regex(stderr, /^dqlite: address "no:such:address" cannot be used/)
+  }
 })
 
 test('a member answers whose figures are of so many databases that they exceed a megabyte', async (t) => {
@@ -194,7 +196,7 @@ test('voters are asked, however many spares are listed before them, and whatever
 
   const dir = temporaryDirectory(t)
   await writeMembers(dir, await client.members())
-  const listed = await addressesFrom({ servers: `file://${dir}/cluster.yaml` })
+  const listed = await addressesFrom({ addresses: `file://${dir}/cluster.yaml` })
   t.deepEqual(listed.slice(0, 3), [first.address, address, spares[1]])
 })
 
