@@ -11,7 +11,7 @@ import { createsTemporary, literal, quoted, statementsOf } from '../client/sql-t
 import type { Transaction } from '../client/transaction.js'
 import type { SqlValue } from '../codec/tuple.js'
 import { DqliteError } from '../errors.js'
-import { valuesMax } from './import-rows.js'
+import { foldedName, valuesMax } from './import-rows.js'
 import { createsVirtualTable, joined, rowidNames, schemaQuery, schemaRows } from './sql-dump.js'
 import type { SqliteFile } from './sqlite-file.js'
 
@@ -51,7 +51,11 @@ export interface RestorePlan {
 const columnsMax = 2000
 const sequencesQuery = `SELECT 1 FROM ${schemaRows} WHERE name = 'sqlite_sequence'`
 /** Only a table that counts makes it, and it outlives that. */
-const makeSequences = 'CREATE TABLE dqlite_counts (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE dqlite_counts'
+function makeSequences({ names }: RestorePlan): string {
+  let unused = 'dqlite_counts'
+  while (names.some((name) => foldedName(name) === unused)) unused += '_'
+  return `CREATE TABLE ${unused} (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE ${unused}`
+}
 
 const listOf = (source: SqliteFile, sql: string): Promise<SqlValue[][]> => Array.fromAsync(source.rows(sql))
 
@@ -95,11 +99,9 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
       continue
     }
     const text = literal(name)
-    const columns = await listOf(source, `SELECT name, hidden FROM pragma_table_xinfo(${text}) ORDER BY cid`)
-    const [[isWithoutRowid] = []] = await listOf(
-      source,
-      `SELECT wr FROM pragma_table_list(${text}) WHERE schema = 'main'`,
-    )
+    // Not the functions of these PRAGMAs: a table of the file may have their names.
+    const columns = (await listOf(source, `PRAGMA main.table_xinfo(${text})`)).map((row) => [row[1], row[6]])
+    const isWithoutRowid = (await listOf(source, `PRAGMA main.table_list(${text})`))[0]?.[4]
     const taken = columns.map(([column]) => String(column).toLowerCase())
     const rowid = isWithoutRowid === 0n ? rowidNames.find((each) => !taken.includes(each)) : undefined
     // An index may need a collation that only the members have.
@@ -139,13 +141,11 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
 
 /** SQLite reads a table without rowid through an index that has all its columns, in spite of NOT INDEXED. */
 async function orderOfKey(source: SqliteFile, tableText: string): Promise<string> {
-  const key = await listOf(
-    source,
-    `SELECT c.name, c.coll, c.desc FROM pragma_index_list(${tableText}) i, pragma_index_xinfo(i.name) c
-     WHERE i.origin = 'pk' AND c.key ORDER BY c.seqno`,
-  )
+  // Of such a table it describes the primary key.
+  const columns = await listOf(source, `PRAGMA main.index_xinfo(${tableText})`)
+  const key = columns.filter(([, , , , , isKey]) => isKey === 1n)
   const terms = key.map(
-    ([column, collation, descends]) =>
+    ([, , column, descends, collation]) =>
       `${quoted(String(column))} COLLATE ${quoted(String(collation))} ${descends === 0n ? 'ASC' : 'DESC'}`,
   )
   return `ORDER BY ${terms.join(', ')}`
@@ -209,7 +209,7 @@ export const storedRows = { rowMode: 'array', integers: 'bigint', dates: 'raw' }
 export async function finish(plan: RestorePlan, tx: Transaction): Promise<void> {
   // The rows have made counters, also where the file has none.
   if ((await tx.query(sequencesQuery)).length > 0) await tx.exec('DELETE FROM sqlite_sequence')
-  else if (plan.sequences.length > 0) await tx.exec(makeSequences)
+  else if (plan.sequences.length > 0) await tx.exec(makeSequences(plan))
   for (const pair of plan.sequences) await tx.exec('INSERT INTO sqlite_sequence (name, seq) VALUES (?, ?)', pair)
   if (plan.virtualTables.length > 0) await declareVirtualTables(plan, tx)
   for (const sql of plan.afterwards) await tx.exec(sql)

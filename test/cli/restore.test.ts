@@ -114,6 +114,21 @@ test('each kind of value comes back from a backup as it was, whatever its column
   }
 })
 
+test('tables come back that have the names of what a restore uses', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  const names = ['table_xinfo', 'table_list', 'index_list', 'index_xinfo'].map((name) => `pragma_${name}`)
+  names.push('dqlite_counts', 'DQLITE_COUNTS_')
+  for (const name of names)
+    await source.exec(`CREATE TABLE ${name} (k PRIMARY KEY DESC) WITHOUT ROWID; INSERT INTO ${name} VALUES (1), (2)`)
+  await source.exec(`CREATE TABLE c (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE c;
+    INSERT INTO sqlite_sequence VALUES ('later', 7)`)
+  t.is(await failureOf(address, await fileOf(source, dir), 'copy'), '')
+  await using copy = await connect({ addresses: [address], database: 'copy' })
+  for (const sql of [...names, 'sqlite_sequence'].map((name) => `SELECT * FROM ${name}`))
+    t.deepEqual(await copy.query(sql), await source.query(sql))
+})
+
 test('tables come back whose foreign keys name what comes later: a table, an index, each other', async (t) => {
   const { dir, address } = await start(t)
   await using source = await connect({ addresses: [address], database: 'source' })
