@@ -46,7 +46,7 @@ export const nodeOptions = {
     'ms',
     100,
     3_600_000,
-    'Without progress for this long a snapshot transfer starts again.',
+    'Without progress for this long a snapshot transfer starts again. At least the time of 4 MiB at snapshotBytesPerSecondMax.',
   ),
   connectTimeoutMs: number(5000, 'ms', 10, 600_000, 'A connection attempt to a peer is given up after this.'),
   reconnectMs: number(1000, 'ms', 1, 600_000, 'Upper bound of the pause between connection attempts to a peer.'),
@@ -499,8 +499,17 @@ export function nodeLimits(values: Partial<Record<keyof NodeLimits, number>> = {
         'BAD_OPTION',
         `option ${more} is ${limits[more]}; it must be at least ${less}, which is ${limits[less]}`,
       )
+  const unseenMs = Math.ceil((1000 * sendBufferBytes) / limits.snapshotBytesPerSecondMax)
+  if (limits.installSnapshotTimeoutMs < unseenMs)
+    throw new DqliteError(
+      'BAD_OPTION',
+      `option installSnapshotTimeoutMs is ${limits.installSnapshotTimeoutMs}; at a snapshotBytesPerSecondMax of ${limits.snapshotBytesPerSecondMax} it must be at least ${unseenMs}, or every transfer would seem to stand still`,
+    )
   return limits
 }
+
+/** What Linux keeps of a connection by default (`tcp_wmem`). Its writer sees no progress until much of that has left. */
+const sendBufferBytes = 4 * MiB
 
 /** Of the body of a request that a node takes when it has no other. Its header counts as incoming, too. */
 export const requestBytesMaxOf = (limits: Pick<NodeLimits, 'requestBytesMax' | 'incomingBytesMax'>): number =>
