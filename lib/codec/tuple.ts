@@ -10,7 +10,7 @@ import { badResponse, columnType, rowHeaderBytes, valueTypes, type Schema } from
 const DateValue = Date
 
 /**
- * What can be bound and what comes back. A whole number within 2^53 is bound as INTEGER, any other as REAL; true and
+ * What can be bound and what comes back. A whole number within 2^53 is bound as INTEGER, any other and -0 as REAL; true and
  * false as 1 and 0; a Date as text in UTC. Columns declared BOOLEAN, and DATE, DATETIME or TIMESTAMP, give booleans and
  * Dates.
  */

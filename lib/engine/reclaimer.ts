@@ -11,7 +11,7 @@
 
 /** So much has passed through when the young buffers are collected: with 64 writers several times a second. */
 const youngBytesMax = 8 * 1024 * 1024
-/** Or so much, if the last collection is long enough ago: they take a hundredth of the time at most. */
+/** Or so much, if the last collection is long enough ago, beside the millisecond that one takes. */
 const youngBytesMin = 2 * 1024 * 1024
 const collectionPauseMs = 80
 /** Less has left nothing worth looking for. */
