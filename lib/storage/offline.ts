@@ -305,7 +305,8 @@ function whoIsNotCompared(dir: string, findings: Findings, others: readonly Surv
   const isListed = findings.marked.every((owner) => servers.some(({ id }) => id === owner))
   const otherMembers = servers.length - Number(isListed)
   // What was rescued from a directory is of the same member as that one. Without a mark nobody can tell.
-  const owners = new Set(others.map((other) => other.log?.marked[0] ?? other))
+  const doubts = others.map((other) => whyNoMember(other, servers))
+  const owners = new Set(others.filter((_, i) => doubts[i] === undefined).map((other) => other.log?.marked[0] ?? other))
   for (const own of findings.marked) owners.delete(own)
   if (otherMembers <= owners.size) return undefined
   const members = servers.map(({ id, address, role }) => `${id} ${address} ${role}`).join(', ')
@@ -313,10 +314,20 @@ function whoIsNotCompared(dir: string, findings: Findings, others: readonly Surv
     others.length === 0
       ? ['was not compared with the other members', '--sole-survivor']
       : [`was compared with ${owners.size} of ${otherMembers} other members`, '--all-survivors']
-  return (
+  const advice =
     `${dir} ${compared} (in the cluster were ${members}): give what each surviving one has, ` +
     `as --other DIR or --other "INDEX TERM", or say ${word} if the rest is lost for good`
-  )
+  return [advice, ...doubts.filter((doubt) => doubt !== undefined)].join('; ')
+}
+
+/** It is compared all the same, but must not stand in for a member that may have more. */
+function whyNoMember({ name, last, log }: Survivor, servers: readonly Server[]): string | undefined {
+  if (log === undefined) return undefined
+  const [owner] = log.marked
+  const role = servers.find(({ id }) => id === owner)?.role
+  if (owner !== undefined && role === undefined) return `${name} does not count: ${owner} is no member`
+  if (last.index > 0 || log.forgotten !== undefined || role === 'spare') return undefined
+  return `${name} does not count: it has no entries, as where a disk is not mounted; a member that really has none is given as "0 0"`
 }
 
 const sayAmbiguous = (name: string): string =>

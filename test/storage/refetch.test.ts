@@ -624,7 +624,22 @@ test('another directory of the same member does not count as another member that
     return recover(dir, threeVoters.servers, { disk: await of(1), others, isCompared: false })
   }
   for (const twice of [1, 2]) await t.throwsAsync(beside(twice, 2), { message: /compared with 1 of 2 other members/ })
-  await beside(2, 3)
+  await t.throwsAsync(beside(2, 4), { message: /1 of 2 other members.*; \/data does not count: 4 is no member/ })
+  await beside(2, 3, 4)
+})
+
+test('nor does one without entries, as a start leaves it where the disk is not mounted, unless it is of a spare', async (t) => {
+  const beside = async (role: 'standby' | 'spare', mark: string) => {
+    const { disk } = await written({ configuration: configurationOf('voter', role) })
+    const mountPoint = new FaultyDisk({ seed: 1 })
+    await (await open(mountPoint)).close()
+    if (mark !== '') mountPoint.poke(file(mark), Buffer.alloc(0))
+    const others = [await readSurvivor(dir, { disk: mountPoint })]
+    return recover(dir, threeVoters.servers, { disk, others, isCompared: false })
+  }
+  for (const mark of ['dqlite-member-2', ''])
+    await t.throwsAsync(beside('standby', mark), { message: /0 of 1 other members.*has no entries.*mounted.*"0 0"/ })
+  await beside('spare', 'dqlite-member-2')
 })
 
 test('a member without term and vote is compared by its log', async (t) => {
