@@ -17,7 +17,7 @@
  * - a local snapshot at `index` carries `configurationAt(index)`, and is taken of what is persisted as well as applied.
  */
 import assert from 'node:assert/strict'
-import { campaign, handleRequestVote, handleRequestVoteResult, tickCandidate, voterUnreachable } from './candidate.js'
+import { handleRequestVote, handleRequestVoteResult, tickCandidate, voterUnreachable } from './candidate.js'
 import { findServer, isOnlyVoter, type IndexedConfiguration } from './configuration.js'
 import { Core, type Peer, type RaftOptions, type RestoredState } from './core.js'
 import {
@@ -498,8 +498,8 @@ export class Raft {
 }
 
 /**
- * raft-wire §6.3: the only voter leads at once, in the current term, and all it has stored is committed. Unless the
- * term may have another leader, which may not know yet that it is over: two of them would write one term. That is a
+ * raft-wire §6.3: the only voter leads at once, in the current term, and all it has stored is committed. It takes the next
+ * term if this one may have another leader, which may not know yet that it is over: two of them would write one term. That is a
  * server we voted for, or who made in this very term the change that left us alone. Term 1 belongs to the server that
  * bootstrapped the cluster.
  */
@@ -508,9 +508,10 @@ function leadAlone(core: Core): void {
   const bootstrap = configurations.at(1).configuration
   const madeIn = core.log.termAt(configurations.newest.index) ?? core.snapshot?.last.term ?? term
   const isOurs = madeIn < term || (term === 1 && isOnlyVoter(bootstrap, id))
-  if (!isOurs || (votedFor !== undefined && votedFor !== id)) return campaign(core)
+  const mayHaveOtherLeader = !isOurs || (votedFor !== undefined && votedFor !== id)
   // Unlike C: another member may hold entries that our disk has lost, and would take the next ones for those (decision 42).
-  if (core.configuration.servers.length > 1) {
+  // No election: its barrier would need room on the disk, and a second start would do without it anyway.
+  if (mayHaveOtherLeader || core.configuration.servers.length > 1) {
     core.adoptTerm(term + 1)
     core.vote(id)
   }

@@ -310,8 +310,8 @@ test('a server left alone by a change of the running term leads in a new one: th
   t.is(raft.term, 6)
   const taken = settle(raft)
   t.deepEqual(taken.vote, { term: 6, votedFor: 1n })
-  t.deepEqual(taken.messages, [])
-  t.is(raft.commitIndex, 3)
+  t.deepEqual([taken.messages, taken.entries], [[], []], 'its disk may be full')
+  t.is(raft.commitIndex, 2)
 
   // Term 1 is no exception: its leader is who bootstrapped the cluster, and that was another.
   const second = server({
