@@ -29,6 +29,7 @@ export class Applier {
   #queue: Entry[] = []
   /** A loop that waits now and then empties the queue. One at a time. */
   #isDraining = false
+  #waitsForRoom = false
   #bytesInTurn = 0
 
   constructor(options: ApplierOptions) {
@@ -38,6 +39,11 @@ export class Applier {
   /** Something may be half applied. */
   get isDraining(): boolean {
     return this.#isDraining
+  }
+
+  /** For the pages of the next entry. */
+  get waitsForRoom(): boolean {
+    return this.#waitsForRoom
   }
 
   get isIdle(): boolean {
@@ -112,7 +118,8 @@ export class Applier {
         for (const [at, entry] of read.entries()) this.#queue[at] = entry
         await pause()
       } else if (this.#lacksRoom(head)) {
-        await this.#options.pages!.whenRoom()
+        this.#waitsForRoom = true
+        await this.#options.pages!.whenRoom().finally(() => (this.#waitsForRoom = false))
         await pause()
       } else if (this.#fitsInTurn([head])) {
         this.#queue.shift()

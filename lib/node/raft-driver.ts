@@ -46,7 +46,7 @@ import { raftOptionsOf, tickMsOf, ticksPerHeartbeat, uncommittedBytesMaxOf } fro
 import { RaftReport, type NodeEvent } from './raft-report.js'
 import { RaftRequests } from './raft-requests.js'
 import { Replay } from './replay.js'
-import { leadershipLost, noRoomToLead, notLeader } from './request-failures.js'
+import { leadershipLost, noRoomForPages, noRoomToLead, notLeader } from './request-failures.js'
 import { Sender } from './sender.js'
 import { SnapshotKeeper } from './snapshot-keeper.js'
 import type { StateMachine } from './state-machine.js'
@@ -473,13 +473,15 @@ export class RaftDriver implements Replicator {
 
   barrier(): Promise<void> {
     if (this.#leading === undefined || !this.isLeader) return Promise.reject(notLeader())
-    if (this.#lacksRoomToLead) return Promise.reject(noRoomToLead())
+    const refusal = this.#refusalForRoom
+    if (refusal !== undefined) return Promise.reject(refusal())
     return this.#requests.barrier(this.whenApplied(this.#leading.shownIndex))
   }
 
   /** Who waited for that until his time is over would not know why, nor that nothing has happened. */
-  get #lacksRoomToLead(): boolean {
-    return this.#disk.commitsNothing && this.#raft.commitIndex < (this.#leading?.shownIndex ?? 0)
+  get #refusalForRoom(): (() => DqliteError) | undefined {
+    if (this.#disk.commitsNothing && this.#raft.commitIndex < (this.#leading?.shownIndex ?? 0)) return noRoomToLead
+    return this.#applier.waitsForRoom && this.outOfRoom !== undefined ? noRoomForPages : undefined
   }
 
   get mayAnswerRead(): boolean {
@@ -744,7 +746,8 @@ export class RaftDriver implements Replicator {
     const news = this.#disk.look(now, this.#leading === undefined ? undefined : raft)
     if (news !== undefined) this.#step({ type: 'disk', ...news })
     if (this.outOfRoom !== undefined) this.#pipeline.wakeRoomWaiters() // to be refused
-    if (this.#lacksRoomToLead) this.#requests.refuseBarriers(noRoomToLead)
+    const refusal = this.#refusalForRoom
+    if (refusal !== undefined) this.#requests.refuseBarriers(refusal)
     this.#succession.ifDiskIsBad(now)
     this.#succession.reviewWaitForHeir(now)
     this.#succession.ifTermIsNeeded(now)

@@ -61,6 +61,12 @@ export const noRoomToLead = (): DqliteError =>
     'DATABASE_FULL',
     'database or disk is full: a new leader serves nothing, not even reads, until a majority has room for its first entry',
   )
+export const noRoomForPages = (): DqliteError =>
+  new DqliteError(
+    'DATABASE_FULL',
+    'database or disk is full: the leader has no room for the pages of what is in its log, and serves nothing, not even reads; ' +
+      'free as much as the databases are large, or raise databaseMemoryBytesMax',
+  )
 
 /** These mean "nothing has happened" to clients, who then send the whole request again. */
 const refusals: ReadonlyMap<number, string> = new Map([

@@ -71,8 +71,8 @@ class Disk {
   }
 
   /** So that there is room for a snapshot of all that a test writes, too. */
-  enlarge(): void {
-    execFileSync('mount', ['-o', `remount,size=${3 * diskMiB}m`, this.dir], { stdio: 'pipe' })
+  enlarge(times = 3): void {
+    execFileSync('mount', ['-o', `remount,size=${times * diskMiB}m`, this.dir], { stdio: 'pipe' })
   }
 
   /** To the last byte. */
@@ -249,6 +249,59 @@ for (const lacking of ['block', 'block and no name'])
       t.deepEqual(await rows(client), [0, 5000])
     },
   )
+
+/** Its id is 1, and it is alone on a disk of its own. */
+async function loneMember(t: ExecutionContext, more: readonly string[] = []) {
+  t.timeout(180_000)
+  const disk = new Disk(path.join(temporaryDirectory(t), 'disk'))
+  t.teardown(mountDisk(disk.dir))
+  const [address] = (await freeAddresses(1)) as [string]
+  const start = async (): Promise<NodeProcess> => {
+    const member = await NodeProcess.start({
+      id: 1n,
+      address,
+      dir: path.join(disk.dir, 'data'),
+      flags: [...flags, ...more],
+    })
+    t.teardown(() => member.kill('SIGKILL'))
+    return member
+  }
+  const client = new Client({ addresses: [address], database: 'app', timeoutMs: 60_000 })
+  t.teardown(() => client.close({ timeoutMs: 1 }))
+  return { disk, start, client }
+}
+
+mounted('a voter that was left alone in its last term serves reads where no block is free', async (t) => {
+  const { disk, start, client } = await loneMember(t)
+  const member = await start()
+  const [address] = (await freeAddresses(1)) as [string]
+  const other = await NodeProcess.start({ id: 2n, address, dir: temporaryDirectory(t), flags })
+  t.teardown(() => other.kill('SIGKILL'))
+  await client.add({ id: 2n, address })
+  for (const id of [2n, 1n]) await client.transfer(id)
+  await client.remove(2n)
+  await client.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)')
+  await member.stop()
+  disk.fill()
+  await start()
+  t.deepEqual(await rows(client), [1])
+})
+
+mounted('a leader that has no room for the pages of its log says so, and serves when there is some', async (t) => {
+  const { disk, start, client } = await loneMember(t, ['--set', 'databaseMemoryBytesMax=0'])
+  disk.enlarge(8)
+  const member = await start()
+  await client.exec('CREATE TABLE t (a INTEGER PRIMARY KEY, b BLOB)')
+  for (let a = 0; a < 300; a++) await insert(client, a)
+  await member.stop()
+  disk.fill()
+  await start()
+  for (const call of [() => rows(client), () => insert(client, 300)])
+    await t.throwsAsync(call, { code: 'DATABASE_FULL', message: /no room for the pages.*databaseMemoryBytesMax/ })
+  disk.free()
+  await untilWritten(client, 300)
+  t.is((await rows(client)).length, 301)
+})
 
 mounted('an app becomes ready where no block is free', async (t) => {
   const root = temporaryDirectory(t)
