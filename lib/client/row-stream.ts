@@ -43,7 +43,8 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
   /** How it ended at its signal, until somebody asks. */
   #end: Promise<IteratorResult<Arrived, undefined>> | undefined
   #isLeft = false
-  readonly #givenUp = new AbortController()
+  /** Only a read can be: of a write its caller must hear the end. */
+  #givenUp: AbortController | undefined
 
   constructor(executor: Executor, command: Command, parameters: Parameters, options: QueryOptions) {
     this.#batches = this.#receive(executor, command, parameters, options)
@@ -69,7 +70,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
       if (before !== undefined) await before
       return await this.#await()
     } catch (error) {
-      const isGivenUp = this.#givenUp.signal.aborted && (error as Partial<DqliteError>).code === 'ABORTED'
+      const isGivenUp = this.#givenUp?.signal.aborted === true && (error as Partial<DqliteError>).code === 'ABORTED'
       if (isGivenUp) return { done: true, value: undefined }
       throw error
     } finally {
@@ -103,7 +104,7 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
   async return(): Promise<IteratorResult<R, undefined>> {
     this.#isLeft = true
     // A generator puts this behind a `next` that waits, and the query may compute for long.
-    const timer = this.#tail && setTimeout(() => this.#givenUp.abort(), drainMs)
+    const timer = this.#tail && setTimeout(() => this.#givenUp?.abort(), drainMs)
     await this.#batches.return(undefined).finally(() => clearTimeout(timer))
     this.#arrived = undefined // also what came for a next() that was waiting
     this.#end = undefined
@@ -126,10 +127,10 @@ export class RowStream<R> implements AsyncIterableIterator<R> {
   ): AsyncGenerator<Arrived, undefined, undefined> {
     const rowOptions = rowOptionsOf(executor, options)
     const query = queryCall(command, options)
-    const givenUp = query.isRead ? this.#givenUp.signal : undefined
+    if (query.isRead) this.#givenUp = new AbortController()
     // Not while a write is under way: nobody would hear that it has failed, and its transaction would go on.
     const isLeft = (): boolean => this.#isLeft && (query.isRead || this.#columns !== undefined)
-    const call = { holdsSession: true, isLeft, givenUp, ...query }
+    const call = { holdsSession: true, isLeft, givenUp: this.#givenUp?.signal, ...query }
     const traced = queryChannel.hasSubscribers ? tracedStream(executor.database, call) : undefined
     const start: Act<Awaited<ReturnType<typeof startQuery>>> = (session, deadline) => {
       checkReplicated(executor, session, command)

@@ -484,3 +484,27 @@ test('nor one for which a tunnel says EPIPE: it may have delivered it', async (t
   t.is(await told(t, clientOf(t, [server], { dial }).exec('INSERT')), 'CONNECTION_LOST unknown')
   t.is(server.asked('INSERT'), 1)
 })
+
+test('a write in a stream that was left long before its signal still says that it may have happened', async (t) => {
+  const [hasRead, hasWrite] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const noting =
+    ({ resolve }: PromiseWithResolvers<void>): Answer =>
+    () => {
+      resolve()
+      return 'answered'
+    }
+  const server = await answering(t, { INSERT: [noting(hasWrite)], SELECT: [noting(hasRead)] })
+  server.isOurs = true
+  const db = clientOf(t, [server], { timeoutMs: 60_000, probeTimeoutMs: 60_000 })
+  const abort = new AbortController()
+  const write = db.stream('INSERT INTO t VALUES (1) RETURNING a', [], { signal: abort.signal })
+  const read = db.stream('SELECT 1')
+  const [failed, given] = [failure(t, write.next()), read.next()]
+  await Promise.all([hasRead.promise, hasWrite.promise])
+  const left = write.return()
+  await read.return() // it is given up when the write would have been
+  t.true((await given).done)
+  abort.abort()
+  t.like(await failed, { code: 'ABORTED', outcome: 'unknown' })
+  await left
+})
