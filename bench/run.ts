@@ -147,7 +147,7 @@ function findSystems(wanted: readonly SystemName[]) {
   if (etcd) versions['etcd'] = 'three nodes; put, linearizable get, Txn of ten puts, by its Go client over gRPC'
   if (rqlite)
     versions['rqlite'] =
-      'three nodes; JSON over HTTP by a Go client, reads with level=linearizable, a transaction is one request'
+      'three nodes; JSON over HTTP by a Go client (scan, fill, failover: by fetch), reads with level=linearizable, a transaction is one request'
   if (sqlite)
     versions['SQLite alone'] =
       `better-sqlite3 ${sqlite.version}, WAL, synchronous=FULL, one connection in one process, no network`

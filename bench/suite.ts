@@ -12,9 +12,10 @@ import {
   measureEtcdFailover,
   measureFailover,
   measureHandover,
+  measureRqliteFailover,
   type Handover,
 } from './workloads/failover.js'
-import { fillColumns, fillDqlite, fillEtcd, fillSqlite } from './workloads/fill.js'
+import { fillColumns, fillDqlite, fillEtcd, fillRqlite, fillSqlite } from './workloads/fill.js'
 import { followerCases, followersColumns, followersRows, measureReads, readers } from './workloads/followers.js'
 import {
   growDatabase,
@@ -34,10 +35,12 @@ import { settingCases } from './workloads/settings.js'
 import {
   scanColumns,
   scanEtcd,
+  scanRqlite,
   scanSqlite,
   scanWithGo,
   scanWithOurs,
   setUpEtcdScan,
+  setUpRqliteScan,
   setUpScan,
 } from './workloads/scan.js'
 import { tlsCases, withTls } from './workloads/tls.js'
@@ -75,7 +78,7 @@ const requests: readonly Part[] = ['insert', 'select', 'mixed', 'transaction']
 /** What the others take part in. None has several databases in one log, and who is alone has no leader to lose. */
 const partsOfOthers: readonly { key: keyof Systems; name: string; asked: readonly Part[] }[] = [
   { key: 'etcd', name: 'etcd', asked: [...requests, 'scan', 'fill', 'failover'] },
-  { key: 'rqlite', name: 'rqlite', asked: requests },
+  { key: 'rqlite', name: 'rqlite', asked: [...requests, 'scan', 'fill', 'failover'] },
   { key: 'sqlite', name: 'SQLite alone', asked: [...requests, 'scan', 'fill'] },
   { key: 'disk', name: 'bare disk', asked: ['insert'] },
 ]
@@ -317,6 +320,11 @@ export class Suite {
       await setUpEtcdScan(etcd)
       inGo.push(entrant(etcd.name, () => scanEtcd(etcd, seconds)))
     }
+    const rqlite = others.find(({ name }) => name === 'rqlite')
+    if (rqlite !== undefined) {
+      await setUpRqliteScan(rqlite)
+      inNode.push(entrant(rqlite.name, () => scanRqlite(rqlite, seconds)))
+    }
     if (sqlite) inNode.push(entrant('SQLite alone', () => scanSqlite(this.#newDir('scan sqlite'), seconds)))
     this.#add('scan', 'scan of 100,000 rows of 4 columns', scanColumns, [
       await this.#inTurn('read by Go', inGo, measureEntrant),
@@ -339,12 +347,13 @@ export class Suite {
 
   async #fill(): Promise<void> {
     const rows = this.#options.isQuick ? 100_000 : 1_000_000
-    const { dqlite, etcd, sqlite } = this.#systems
+    const { dqlite, etcd, rqlite, sqlite } = this.#systems
     const rounds = this.#options.isQuick ? 1 : Math.min(this.#options.rounds, 3)
     const filling = (name: string, fill: (dir: string) => Promise<Figures>) =>
       entrant(name, () => fill(this.#newDir(`fill ${name}`)))
     const entrants = dqlite.map((system) => filling(system.name, (dir) => fillDqlite(system, dir, rows)))
     if (etcd !== undefined) entrants.push(filling('etcd', (dir) => fillEtcd(etcd, dir, rows)))
+    if (rqlite !== undefined) entrants.push(filling('rqlite', (dir) => fillRqlite(rqlite, dir, rows)))
     if (sqlite) entrants.push(filling('SQLite alone', (dir) => fillSqlite(dir, rows)))
     const title = `${rows.toLocaleString('en-US')} rows of 100 B`
     this.#add('fill', 'fill', fillColumns, [await this.#inTurn(title, entrants, measureEntrant, rounds)])
@@ -515,14 +524,19 @@ export class Suite {
   }
 
   async #failover({ title, latencyMs, rounds }: Timing, clusters: readonly NamedCluster[]): Promise<Question> {
-    const { loadgen, etcd: programs } = this.#systems
+    const { loadgen } = this.#systems
     const entrants = clusters.map(({ name, cluster }) => entrant(name, () => measureFailover(cluster, loadgen)))
-    const etcd = programs && (await OtherCluster.start('etcd', programs, this.#newDir('failover etcd'), latencyMs))
-    if (etcd !== undefined) entrants.push(entrant(etcd.name, () => measureEtcdFailover(etcd)))
-    try {
-      return await this.#inTurn(title, entrants, measureEntrant, rounds)
-    } finally {
-      await etcd?.stop()
+    await using others = new AsyncDisposableStack()
+    for (const [name, measure] of [
+      ['etcd', measureEtcdFailover],
+      ['rqlite', measureRqliteFailover],
+    ] as const) {
+      const programs = this.#systems[name]
+      if (programs === undefined) continue
+      const cluster = await OtherCluster.start(name, programs, this.#newDir(`failover ${name}`), latencyMs)
+      others.defer(() => cluster.stop())
+      entrants.push(entrant(name, () => measure(cluster)))
     }
+    return await this.#inTurn(title, entrants, measureEntrant, rounds)
   }
 }

@@ -7,6 +7,7 @@ import { mkdir } from 'node:fs/promises'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { goLoad, runGenerator } from './generator.js'
+import { Rqlite } from './rqlite.js'
 import { hasEnded, startServer, stopServer } from './server-process.js'
 import { preloadedRows, valueBytes, type LoadOptions, type LoadResult, type RunningSystem } from './system.js'
 
@@ -46,18 +47,22 @@ function etcdMembers(server: string, dirs: readonly string[], ports: readonly nu
   )
 }
 
-function rqliteMembers(server: string, dirs: readonly string[], ports: readonly number[]): Start[] {
+function rqliteMembers(server: string, dirs: readonly string[], ports: readonly number[], latencyMs?: number): Start[] {
+  const raftAddresses = ports.slice(size).map((port) => `127.0.0.1:${port}`)
+  // Its heartbeats go at a tenth of the first.
+  const timeouts = ['-raft-timeout', '-raft-election-timeout', '-raft-leader-lease-timeout']
+  const timing = latencyMs === undefined ? [] : timeouts.map((flag) => `${flag}=${15 * latencyMs}ms`)
   return dirs.map(
     (dir, i) => () =>
       startServer(
         server,
         [
           ...['-node-id', String(i + 1), '-http-addr', `127.0.0.1:${ports[i]!}`],
-          ...['-raft-addr', `127.0.0.1:${ports[size + i]!}`],
-          ...(i === 0 ? [] : ['-join', `127.0.0.1:${ports[size]!}`]),
+          ...['-raft-addr', raftAddresses[i]!, ...timing],
+          ...['-bootstrap-expect', String(size), '-join', raftAddresses.join()],
           dir,
         ],
-        /is now Leader|successfully joined cluster|entering leader state/,
+        /service listening on/,
       ),
   )
 }
@@ -78,7 +83,7 @@ export class OtherCluster implements RunningSystem {
     this.#members = (name === 'etcd' ? etcdMembers : rqliteMembers)(programs.server, this.dirs, ports, latencyMs)
   }
 
-  /** `latencyMs`: of the network that etcd's timing is for. Default: its own timing. */
+  /** `latencyMs`: of the network that the timing is for. Default: its own timing. */
   static async start(name: Kind, programs: OtherPrograms, dir: string, latencyMs?: number): Promise<OtherCluster> {
     await mkdir(dir, { recursive: true })
     const cluster = new OtherCluster(name, programs, dir, await freePorts(2 * size), latencyMs)
@@ -94,14 +99,14 @@ export class OtherCluster implements RunningSystem {
     await this.ask('setup', { rows: preloadedRows, 'value-size': valueBytes })
   }
 
-  run(options: LoadOptions): Promise<LoadResult> {
-    return goLoad(this.#load, this.#flags(), options)
+  async run(options: LoadOptions): Promise<LoadResult> {
+    return goLoad(this.#load, await this.#flags(), options)
   }
 
   /** The figures of one workload of bench/go. */
   async ask(workload: string, flags: Readonly<Record<string, string | number>>): Promise<Record<string, number>> {
     const more = Object.entries({ workload, ...flags }).map(([name, value]) => `--${name}=${value}`)
-    return (await runGenerator(this.#load, [...this.#flags(), ...more])) as Record<string, number>
+    return (await runGenerator(this.#load, [...(await this.#flags()), ...more])) as Record<string, number>
   }
 
   /** Starts whoever does not run. */
@@ -110,20 +115,43 @@ export class OtherCluster implements RunningSystem {
       const child = this.#children[i]
       if (child === undefined || hasEnded(child)) this.#children[i] = await this.#members[i]!()
     }
-    // No member of etcd is ready before the others are there; those of rqlite join the first.
-    if (this.name === 'etcd') await Promise.all(this.#members.map((_, i) => start(i)))
-    else for (const i of this.#members.keys()) await start(i)
+    // No member is ready before the others are there.
+    await Promise.all(this.#members.map((_, i) => start(i)))
+    if (this.name === 'rqlite') await Promise.all(this.#addresses.map((address) => new Rqlite(address).whenReady()))
+  }
+
+  /** Of rqlite: who leads, and one who does not. */
+  async roles(): Promise<{
+    readonly leader: Rqlite
+    readonly follower: Rqlite
+    readonly killLeader: () => Promise<void>
+  }> {
+    const at = await this.#leaderAt()
+    const member = (i: number): Rqlite => new Rqlite(this.#addresses[i % size]!)
+    return {
+      leader: member(at),
+      follower: member(at + 1),
+      killLeader: () => stopServer(this.#children[at]!, 'SIGKILL'),
+    }
+  }
+
+  async #leaderAt(): Promise<number> {
+    const at = (await Promise.all(this.#addresses.map((address) => new Rqlite(address).leads()))).indexOf(true)
+    if (at < 0) throw new Error('no member of rqlite leads')
+    return at
   }
 
   async stopNodes(): Promise<void> {
-    await Promise.all(this.#children.map(stopServer))
+    await Promise.all(this.#children.map((child) => stopServer(child)))
   }
 
   stop(): Promise<void> {
     return this.stopNodes()
   }
 
-  #flags(): string[] {
-    return ['--system', this.name, '--addr', this.#addresses.join()]
+  /** Of rqlite only the leader is asked, as of dqlite: another member would pass everything on. */
+  async #flags(): Promise<string[]> {
+    const addresses = this.name === 'etcd' ? this.#addresses.join() : this.#addresses[await this.#leaderAt()]!
+    return ['--system', this.name, '--addr', addresses]
   }
 }

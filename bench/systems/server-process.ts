@@ -35,8 +35,8 @@ export async function startServer(program: string, args: readonly string[], read
 
 export const hasEnded = (child: ChildProcess): boolean => child.exitCode !== null || child.signalCode !== null
 
-export async function stopServer(child: ChildProcess): Promise<void> {
+export async function stopServer(child: ChildProcess, signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
   if (hasEnded(child)) return
-  child.kill('SIGTERM')
+  child.kill(signal)
   await once(child, 'close')
 }

@@ -9,6 +9,7 @@ import type { Column, Figures } from '../report/measurement.js'
 import type { DqliteCluster } from '../systems/dqlite-cluster.js'
 import { runGenerator } from '../systems/generator.js'
 import type { OtherCluster } from '../systems/other-cluster.js'
+import { whenAvailable } from '../systems/rqlite.js'
 
 export const failoverColumns: readonly Column[] = [{ key: 'ms', title: 'next write after ms', unit: 'ms' }]
 export const handoverColumns: readonly Column[] = [
@@ -21,6 +22,8 @@ const limitMs = 60_000
 const settleMs = 1000
 const steadyMs = 700
 const writers = 4
+const createTable = 'CREATE TABLE IF NOT EXISTS fo (t INTEGER)'
+const insert = 'INSERT INTO fo VALUES (?)'
 
 /** With the Go generator where there is one, else with our client. Then the dead node comes back. */
 export async function measureFailover(cluster: DqliteCluster, loadgen: string | undefined): Promise<Figures> {
@@ -31,11 +34,11 @@ export async function measureFailover(cluster: DqliteCluster, loadgen: string | 
   } else {
     const client = new Client({ addresses: cluster.addresses, database: 'bench', timeoutMs: limitMs })
     try {
-      await client.exec('CREATE TABLE IF NOT EXISTS fo (t INTEGER)')
+      await client.exec(createTable)
       const leader = await cluster.leader()
       const beganMs = performance.now()
       await leader.kill('SIGKILL')
-      await client.exec('INSERT INTO fo VALUES (?)', [Date.now()], { idempotent: true })
+      await client.exec(insert, [Date.now()], { idempotent: true })
       ms = performance.now() - beganMs
     } finally {
       await client.close()
@@ -49,6 +52,18 @@ export async function measureEtcdFailover(cluster: OtherCluster): Promise<Figure
   const { ms } = await cluster.ask('failover', { pids: cluster.pids.join() })
   await mend(cluster)
   return { ms: ms! }
+}
+
+/** A member that stays is asked, which passes the write on to the next leader. */
+export async function measureRqliteFailover(cluster: OtherCluster): Promise<Figures> {
+  const { follower, killLeader } = await cluster.roles()
+  await follower.exec(createTable)
+  const beganMs = performance.now()
+  await killLeader()
+  await whenAvailable(() => follower.exec(insert, Date.now()))
+  const ms = performance.now() - beganMs
+  await mend(cluster)
+  return { ms }
 }
 
 async function mend(cluster: DqliteCluster | OtherCluster): Promise<void> {

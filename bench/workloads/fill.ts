@@ -11,6 +11,7 @@ import type { Column, Figures } from '../report/measurement.js'
 import { openSqlite } from '../systems/alone.js'
 import { DqliteCluster, type DqliteSystem } from '../systems/dqlite-cluster.js'
 import { OtherCluster, type OtherPrograms } from '../systems/other-cluster.js'
+import { whenAvailable } from '../systems/rqlite.js'
 
 export const fillColumns: readonly Column[] = [
   { key: 'rowsPerSecond', title: 'rows per second', unit: 'count' },
@@ -30,6 +31,7 @@ const valueBytes = 84
 const insert = `WITH RECURSIVE c(i) AS (SELECT ? UNION ALL SELECT i + 1 FROM c WHERE i + 1 < ?)
   INSERT INTO fill SELECT i, printf('key-%012d', i), printf('%0${valueBytes}d', i) FROM c`
 const selectBytes = 'SELECT page_count * page_size AS bytes FROM pragma_page_count(), pragma_page_size()'
+const selectLast = 'SELECT max(id) AS id FROM fill'
 
 /** What the files in and below a folder occupy. */
 async function diskBytes(dir: string): Promise<number> {
@@ -42,6 +44,10 @@ async function rateOf(rows: number, insertBetween: (from: number, to: number) =>
   const beganMs = performance.now()
   for (let row = 0; row < rows; row += batch) await insertBetween(row, Math.min(row + batch, rows))
   return rows / ((performance.now() - beganMs) / 1000)
+}
+
+function checkLast(id: unknown, rows: number): void {
+  if (id !== rows - 1) throw new Error(`the restarted cluster has lost rows: the last is ${String(id)}`)
 }
 
 /** `findLastRow` rejects unless it is there. */
@@ -74,9 +80,8 @@ export async function fillDqlite(system: DqliteSystem, dir: string, rows: number
   }
   const findLastRow = async () => {
     await using client = cluster.connect()
-    const [row] = await client.query('SELECT max(id) AS id FROM fill')
-    if (row?.['id'] !== rows - 1)
-      throw new Error(`the restarted cluster has lost rows: the last is ${String(row?.['id'])}`)
+    const [row] = await client.query(selectLast)
+    checkLast(row?.['id'], rows)
   }
   try {
     return { ...(await fill()), ...(await costsOfFilled(cluster, findLastRow)) }
@@ -91,6 +96,20 @@ export async function fillEtcd(programs: OtherPrograms, dir: string, rows: numbe
     const { rows_per_s, database_bytes } = await cluster.ask('fill', { rows, 'value-size': valueBytes })
     const costs = await costsOfFilled(cluster, () => cluster.ask('last', { rows }))
     return { rowsPerSecond: rows_per_s!, databaseMB: database_bytes! / megabyte, ...costs }
+  } finally {
+    await cluster.stop()
+  }
+}
+
+export async function fillRqlite(programs: OtherPrograms, dir: string, rows: number): Promise<Figures> {
+  const cluster = await OtherCluster.start('rqlite', programs, dir)
+  try {
+    const { leader } = await cluster.roles()
+    await leader.exec(createTable)
+    const rowsPerSecond = await rateOf(rows, (from, to) => leader.exec(insert, from, to))
+    const databaseMB = Number((await leader.query(selectBytes))[0]![0]) / megabyte
+    const findLastRow = async () => checkLast((await whenAvailable(() => leader.query(selectLast)))[0]?.[0], rows)
+    return { rowsPerSecond, databaseMB, ...(await costsOfFilled(cluster, findLastRow)) }
   } finally {
     await cluster.stop()
   }

@@ -32,6 +32,12 @@ export async function setUpEtcdScan(etcd: OtherCluster): Promise<void> {
   await etcd.ask('fill', { rows, 'value-size': etcdValueBytes })
 }
 
+export async function setUpRqliteScan(rqlite: OtherCluster): Promise<void> {
+  const { leader } = await rqlite.roles()
+  await leader.exec(createTable)
+  await leader.exec(fill, 0, rows)
+}
+
 const figuresOfGo = ({ rows_per_s, p50_ms, firstrow_p50_ms }: Record<string, unknown>): Figures => ({
   rowsPerSecond: Number(rows_per_s),
   p50Ms: Number(p50_ms),
@@ -51,6 +57,14 @@ export async function scanWithOurs({ cluster }: RunningDqlite, seconds: number):
   await using client = cluster.connect()
   return await timeScans(seconds, async (onRow) => {
     for await (const row of client.stream(select, [], { rowMode: 'array' })) onRow(row)
+  })
+}
+
+/** One answer in JSON, whose first row comes with the last. Blobs stay in base64. */
+export async function scanRqlite(rqlite: OtherCluster, seconds: number): Promise<Figures> {
+  const { leader } = await rqlite.roles()
+  return timeScans(seconds, async (onRow) => {
+    for (const row of await leader.query(select)) onRow(row)
   })
 }
 
