@@ -14,6 +14,12 @@ const youngBytesMax = 8 * 1024 * 1024
 /** Or so much, if the last collection is long enough ago, beside the millisecond that one takes. */
 const youngBytesMin = 2 * 1024 * 1024
 const collectionPauseMs = 80
+/**
+ * Such a buffer is in use for a while, and would only grow old by our collections. It may also have made V8 begin to mark the heap, in
+ * steps, which one of ours would finish in one pause: so none comes for that long. V8 collects for them by itself.
+ */
+const largeBytesMin = 4 * 1024 * 1024
+const markingMs = 100
 /** Less has left nothing worth looking for. */
 const movedBytesMin = 16 * 1024 * 1024
 /** Quiet is a time of this length without a write. */
@@ -36,6 +42,7 @@ export class Reclaimer {
   #moved = 0
   #movedAtLook = 0
   #collectedAtMs = -Infinity
+  #largeAtMs = -Infinity
   #hasCollected = false
   #timer: NodeJS.Timeout | undefined
 
@@ -46,7 +53,8 @@ export class Reclaimer {
   /** Bytes of a transaction were captured or applied, or of a snapshot restored. */
   moved(bytes: number): void {
     this.#moved += bytes
-    this.#young += bytes
+    if (bytes >= largeBytesMin) this.#largeAtMs = performance.now()
+    else this.#young += bytes
     if (this.#isCollectionDue) this.#collect()
     if (this.#moved >= movedBytesMin && this.#timer === undefined) this.#lookLater()
   }
@@ -58,7 +66,9 @@ export class Reclaimer {
 
   get #isCollectionDue(): boolean {
     if (this.#young < youngBytesMin) return false
-    return this.#young >= youngBytesMax || performance.now() - this.#collectedAtMs >= collectionPauseMs
+    const nowMs = performance.now()
+    if (nowMs - this.#largeAtMs < markingMs) return false
+    return this.#young >= youngBytesMax || nowMs - this.#collectedAtMs >= collectionPauseMs
   }
 
   #lookLater(): void {

@@ -88,3 +88,21 @@ test.serial(
     t.deepEqual(collectedAtMiB, [2, 4, 6, 10, 14, 22, 30])
   },
 )
+
+test.serial('large buffers bring no collection about, and put off that of small ones while V8 may be marking', (t) => {
+  const clock = { nowMs: 0 }
+  takeTime(t, clock)
+  const collectedAtMs: number[] = []
+  collectYoungBy((() => collectedAtMs.push(clock.nowMs)) as never)
+  const reclaimer = new Reclaimer(() => undefined)
+  const move = (atMs: number, ...pieces: number[]): void => {
+    clock.nowMs = atMs
+    for (const mebibytes of pieces) reclaimer.moved(mebibytes * MiB)
+  }
+  move(0, 4, 64)
+  move(1000, 1)
+  move(2000, 64, 3, 3, 3)
+  move(2099, 1)
+  move(2100, 1)
+  t.deepEqual(collectedAtMs, [2100])
+})
