@@ -100,6 +100,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     }
     const text = literal(name)
     // Not the functions of these PRAGMAs: a table of the file may have their names.
+    // table_xinfo: cid name type notnull default pk hidden · table_list: schema name type ncol wr
     const columns = (await listOf(source, `PRAGMA main.table_xinfo(${text})`)).map((row) => [row[1], row[6]])
     const isWithoutRowid = (await listOf(source, `PRAGMA main.table_list(${text})`))[0]?.[4]
     const taken = columns.map(([column]) => String(column).toLowerCase())
@@ -141,7 +142,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
 
 /** SQLite reads a table without rowid through an index that has all its columns, in spite of NOT INDEXED. */
 async function orderOfKey(source: SqliteFile, tableText: string): Promise<string> {
-  // Of such a table it describes the primary key.
+  // Of such a table it describes the primary key: seqno cid name desc coll key.
   const columns = await listOf(source, `PRAGMA main.index_xinfo(${tableText})`)
   const key = columns.filter(([, , , , , isKey]) => isKey === 1n)
   const terms = key.map(
