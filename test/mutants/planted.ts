@@ -721,8 +721,8 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'skips the entry that has waited for room for pages',
     file: 'node/applier.ts',
-    replace: 'await this.#options.pages!.whenRoom()',
-    by: 'await this.#options.pages!.whenRoom(); onApplied(this.#queue.shift()!.index, 0)',
+    replace: '(this.#waitsForRoom = false))',
+    by: '(this.#waitsForRoom = false)); onApplied(this.#queue.shift()!.index, 0)',
     tool: 'paging',
     notices: /the databases of .* differ|differs from the leader's/,
   },
