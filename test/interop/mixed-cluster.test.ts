@@ -36,7 +36,7 @@ async function exercise(t: ExecutionContext, kinds: readonly Kind[]): Promise<vo
   for (const member of [...cluster.members.slice(1), cluster.members[0]!]) {
     await sleep(writeMs)
     await cluster.leadBy(member)
-    await workload.ledger.nextAcknowledgement()
+    await cluster.nextWrite(workload)
   }
   const untilMs = performance.now() + interopSeconds * 1000
   let kills = 0
@@ -46,7 +46,7 @@ async function exercise(t: ExecutionContext, kinds: readonly Kind[]): Promise<vo
     await cluster.leadBy(leader)
     const killedAtMs = performance.now()
     await leader.kill()
-    await workload.ledger.nextAcknowledgement()
+    await cluster.nextWrite(workload)
     const next = await cluster.leader()
     const pauseMs = Math.round(workload.ledger.longestPauseMs(killedAtMs))
     if (kills < 3)

@@ -11,7 +11,8 @@ import { gatherEvidence, imageOf, judge } from '../../lib/cli/evidence.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Workload, workloadDatabase } from '../../lib/cli/workload.js'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
-import { DqliteError } from '../../lib/errors.js'
+import { surveyCluster } from '../../lib/cli/survey.js'
+import { DqliteError, messageOf } from '../../lib/errors.js'
 import { cNodeProgram, hasCNode } from './cluster.js'
 import { removeDirectory, temporaryDirectory } from './temporary.js'
 import { windowFlags } from './window.js'
@@ -268,8 +269,25 @@ export class MixedCluster {
         await pause(latencyMs)
       }
     }
+    throw this.#withLastWords(`member ${member.options.id} did not become leader`, ...story)
+  }
+
+  /** Or says why not: who has died, what has ended the writers, and what the members see. */
+  async nextWrite(workload: Workload): Promise<void> {
+    const late = pause(2 * convergeMs, false, { ref: false })
+    if (await Promise.race([workload.ledger.nextAcknowledgement().then(() => true), late])) return
+    const seen = await surveyCluster({ addresses: this.addresses, answerTimeoutMs: 2000, electionMs: 0 }).then(
+      ({ diagnosis }) =>
+        JSON.stringify(diagnosis, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value)),
+      messageOf,
+    )
+    const writers = await workload.stop().then(() => 'they were still trying', messageOf)
+    throw this.#withLastWords('no write is acknowledged', `writers: ${writers}`, seen)
+  }
+
+  #withLastWords(...story: string[]): Error {
     for (const { options, lastWords, deaths } of this.members) story.push(`${options.id} says: ${lastWords}`, ...deaths)
-    throw new Error(`member ${member.options.id} did not become leader\n${story.join('\n')}`)
+    return new Error(story.join('\n'))
   }
 
   /**
