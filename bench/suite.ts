@@ -49,7 +49,9 @@ import { limitOf } from './report/limit.js'
 import { Alone } from './systems/alone.js'
 import { DqliteCluster, type DqliteSystem } from './systems/dqlite-cluster.js'
 import { RunningDqlite } from './systems/dqlite.js'
-import { OtherCluster, type OtherPrograms } from './systems/other-cluster.js'
+import { EtcdCluster } from './systems/etcd.js'
+import type { OtherCluster, OtherPrograms } from './systems/other-cluster.js'
+import { RqliteCluster } from './systems/rqlite.js'
 import { setUpTable, type OwnLoad } from './systems/own-load.js'
 import type { LoadOptions, RunningSystem } from './systems/system.js'
 import { TimeLimit } from './time-limit.js'
@@ -236,8 +238,8 @@ export class Suite {
     this.#options.progress('starting the clusters')
     try {
       for (const system of dqlite) ours.push(await RunningDqlite.start(system, this.#newDir(system.name), loadgen))
-      if (etcd !== undefined) others.push(await OtherCluster.start('etcd', etcd, this.#newDir('etcd')))
-      if (rqlite !== undefined) others.push(await OtherCluster.start('rqlite', rqlite, this.#newDir('rqlite')))
+      if (etcd !== undefined) others.push(await EtcdCluster.start(etcd, this.#newDir('etcd')))
+      if (rqlite !== undefined) others.push(await RqliteCluster.start(rqlite, this.#newDir('rqlite')))
       const sqliteAlone = sqlite ? [new Alone('SQLite', this.#newDir('sqlite'))] : []
       const bareDisk = disk ? [new Alone('disk', this.#newDir('disk'))] : []
       await this.#loads(ours, others, sqliteAlone, bareDisk)
@@ -308,7 +310,7 @@ export class Suite {
   async #scan(ours: readonly RunningDqlite[], others: readonly OtherCluster[]): Promise<void> {
     const { loadgen, sqlite } = this.#systems
     const seconds = Math.max(1, this.#options.seconds / 2)
-    const etcd = others.find(({ name }) => name === 'etcd')
+    const etcd = others.find((other) => other instanceof EtcdCluster)
     const inGo: Entrant[] = []
     const inNode: Entrant[] = []
     for (const system of ours) {
@@ -320,7 +322,7 @@ export class Suite {
       await setUpEtcdScan(etcd)
       inGo.push(entrant(etcd.name, () => scanEtcd(etcd, seconds)))
     }
-    const rqlite = others.find(({ name }) => name === 'rqlite')
+    const rqlite = others.find((other) => other instanceof RqliteCluster)
     if (rqlite !== undefined) {
       await setUpRqliteScan(rqlite)
       inNode.push(entrant(rqlite.name, () => scanRqlite(rqlite, seconds)))
@@ -524,18 +526,17 @@ export class Suite {
   }
 
   async #failover({ title, latencyMs, rounds }: Timing, clusters: readonly NamedCluster[]): Promise<Question> {
-    const { loadgen } = this.#systems
+    const { loadgen, etcd, rqlite } = this.#systems
     const entrants = clusters.map(({ name, cluster }) => entrant(name, () => measureFailover(cluster, loadgen)))
     await using others = new AsyncDisposableStack()
-    for (const [name, measure] of [
-      ['etcd', measureEtcdFailover],
-      ['rqlite', measureRqliteFailover],
-    ] as const) {
-      const programs = this.#systems[name]
-      if (programs === undefined) continue
-      const cluster = await OtherCluster.start(name, programs, this.#newDir(`failover ${name}`), latencyMs)
-      others.defer(() => cluster.stop())
-      entrants.push(entrant(name, () => measure(cluster)))
+    const stop = (cluster: OtherCluster) => cluster.stop()
+    if (etcd !== undefined) {
+      const cluster = others.adopt(await EtcdCluster.start(etcd, this.#newDir('failover etcd'), latencyMs), stop)
+      entrants.push(entrant(cluster.name, () => measureEtcdFailover(cluster)))
+    }
+    if (rqlite !== undefined) {
+      const cluster = others.adopt(await RqliteCluster.start(rqlite, this.#newDir('failover rqlite'), latencyMs), stop)
+      entrants.push(entrant(cluster.name, () => measureRqliteFailover(cluster)))
     }
     return await this.#inTurn(title, entrants, measureEntrant, rounds)
   }

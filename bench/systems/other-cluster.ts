@@ -1,13 +1,12 @@
 /**
- * etcd and rqlite: three processes each, durable on a majority's disks before anything is acknowledged, which is the
- * default of both (etcd syncs its write-ahead log; rqlite syncs its Raft log in BoltDB, and rebuilds SQLite from that).
+ * Three processes of another replicated store, and the load generator of bench/go. Does not know which store it is: that says how a
+ * member is started, and who is asked.
  */
 import type { ChildProcess } from 'node:child_process'
 import { mkdir } from 'node:fs/promises'
 import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { goLoad, runGenerator } from './generator.js'
-import { Rqlite } from './rqlite.js'
 import { hasEnded, startServer, stopServer } from './server-process.js'
 import { preloadedRows, valueBytes, type LoadOptions, type LoadResult, type RunningSystem } from './system.js'
 
@@ -16,79 +15,42 @@ export interface OtherPrograms {
   readonly load: string
 }
 
-type Kind = 'etcd' | 'rqlite'
-
 const size = 3
-const quotaBytes = 8 * 2 ** 30 // etcd refuses to write beyond 2 GiB otherwise
-const putsPerTxnMax = 1000 // for a fill; 128 otherwise
 
-/** How one member is started, the first time and later. */
-type Start = () => Promise<ChildProcess>
-
-function etcdMembers(server: string, dirs: readonly string[], ports: readonly number[], latencyMs?: number): Start[] {
-  const clientUrl = (i: number) => `http://127.0.0.1:${ports[i]!}`
-  const peerUrl = (i: number) => `http://127.0.0.1:${ports[size + i]!}`
-  const members = dirs.map((_, i) => `n${i}=${peerUrl(i)}`).join()
-  // What dqlite makes of this latency.
-  const timing =
-    latencyMs === undefined ? [] : [`--heartbeat-interval=${1.5 * latencyMs}`, `--election-timeout=${15 * latencyMs}`]
-  return dirs.map(
-    (dir, i) => () =>
-      startServer(
-        server,
-        [
-          ...['--name', `n${i}`, '--data-dir', dir, '--initial-cluster', members],
-          ...['--listen-peer-urls', peerUrl(i), '--initial-advertise-peer-urls', peerUrl(i)],
-          ...['--listen-client-urls', clientUrl(i), '--advertise-client-urls', clientUrl(i)],
-          ...['--quota-backend-bytes', String(quotaBytes), '--max-txn-ops', String(putsPerTxnMax), ...timing],
-        ],
-        /ready to serve client requests|serving (insecure )?client/,
-      ),
-  )
-}
-
-function rqliteMembers(server: string, dirs: readonly string[], ports: readonly number[], latencyMs?: number): Start[] {
-  const raftAddresses = ports.slice(size).map((port) => `127.0.0.1:${port}`)
-  // Its heartbeats go at a tenth of the first.
-  const timeouts = ['-raft-timeout', '-raft-election-timeout', '-raft-leader-lease-timeout']
-  const timing = latencyMs === undefined ? [] : timeouts.map((flag) => `${flag}=${15 * latencyMs}ms`)
-  return dirs.map(
-    (dir, i) => () =>
-      startServer(
-        server,
-        [
-          ...['-node-id', String(i + 1), '-http-addr', `127.0.0.1:${ports[i]!}`],
-          ...['-raft-addr', raftAddresses[i]!, ...timing],
-          ...['-bootstrap-expect', String(size), '-join', raftAddresses.join()],
-          dir,
-        ],
-        /service listening on/,
-      ),
-  )
-}
-
-export class OtherCluster implements RunningSystem {
-  readonly name: Kind
+interface Layout {
   readonly dirs: readonly string[]
-  readonly #load: string
-  readonly #addresses: readonly string[]
-  readonly #members: readonly Start[]
+  /** For clients. */
+  readonly addresses: readonly string[]
+  readonly peerAddresses: readonly string[]
+  /** Of the network that the timing is for. Undefined: the store's own timing. */
+  readonly latencyMs: number | undefined
+}
+
+export async function layoutIn(dir: string, latencyMs: number | undefined): Promise<Layout> {
+  await mkdir(dir, { recursive: true })
+  const all = (await freePorts(2 * size)).map((port) => `127.0.0.1:${port}`)
+  const dirs = Array.from({ length: size }, (_, i) => path.join(dir, String(i + 1)))
+  return { dirs, addresses: all.slice(0, size), peerAddresses: all.slice(size), latencyMs }
+}
+
+export abstract class OtherCluster implements RunningSystem {
+  abstract readonly name: 'etcd' | 'rqlite'
+  /** What a member says when it has started. */
+  protected abstract readonly readyPattern: RegExp
+  protected readonly layout: Layout
+  readonly #programs: OtherPrograms
   readonly #children: ChildProcess[] = []
 
-  private constructor(name: Kind, programs: OtherPrograms, dir: string, ports: readonly number[], latencyMs?: number) {
-    this.name = name
-    this.dirs = Array.from({ length: size }, (_, i) => path.join(dir, String(i + 1)))
-    this.#load = programs.load
-    this.#addresses = ports.slice(0, size).map((port) => `127.0.0.1:${port}`)
-    this.#members = (name === 'etcd' ? etcdMembers : rqliteMembers)(programs.server, this.dirs, ports, latencyMs)
+  protected constructor(programs: OtherPrograms, layout: Layout) {
+    this.#programs = programs
+    this.layout = layout
   }
 
-  /** `latencyMs`: of the network that the timing is for. Default: its own timing. */
-  static async start(name: Kind, programs: OtherPrograms, dir: string, latencyMs?: number): Promise<OtherCluster> {
-    await mkdir(dir, { recursive: true })
-    const cluster = new OtherCluster(name, programs, dir, await freePorts(2 * size), latencyMs)
-    await cluster.restartDead()
-    return cluster
+  protected abstract argumentsOf(member: number): string[]
+  protected abstract loadAddresses(): Promise<readonly string[]>
+
+  get dirs(): readonly string[] {
+    return this.layout.dirs
   }
 
   get pids(): readonly number[] {
@@ -100,45 +62,28 @@ export class OtherCluster implements RunningSystem {
   }
 
   async run(options: LoadOptions): Promise<LoadResult> {
-    return goLoad(this.#load, await this.#flags(), options)
+    return goLoad(this.#programs.load, await this.#flags(), options)
   }
 
   /** The figures of one workload of bench/go. */
   async ask(workload: string, flags: Readonly<Record<string, string | number>>): Promise<Record<string, number>> {
     const more = Object.entries({ workload, ...flags }).map(([name, value]) => `--${name}=${value}`)
-    return (await runGenerator(this.#load, [...(await this.#flags()), ...more])) as Record<string, number>
+    return (await runGenerator(this.#programs.load, [...(await this.#flags()), ...more])) as Record<string, number>
   }
 
   /** Starts whoever does not run. */
   async restartDead(): Promise<void> {
     const start = async (i: number): Promise<void> => {
       const child = this.#children[i]
-      if (child === undefined || hasEnded(child)) this.#children[i] = await this.#members[i]!()
+      if (child === undefined || hasEnded(child))
+        this.#children[i] = await startServer(this.#programs.server, this.argumentsOf(i), this.readyPattern)
     }
     // No member is ready before the others are there.
-    await Promise.all(this.#members.map((_, i) => start(i)))
-    if (this.name === 'rqlite') await Promise.all(this.#addresses.map((address) => new Rqlite(address).whenReady()))
+    await Promise.all(this.dirs.map((_, i) => start(i)))
   }
 
-  /** Of rqlite: who leads, and one who does not. */
-  async roles(): Promise<{
-    readonly leader: Rqlite
-    readonly follower: Rqlite
-    readonly killLeader: () => Promise<void>
-  }> {
-    const at = await this.#leaderAt()
-    const member = (i: number): Rqlite => new Rqlite(this.#addresses[i % size]!)
-    return {
-      leader: member(at),
-      follower: member(at + 1),
-      killLeader: () => stopServer(this.#children[at]!, 'SIGKILL'),
-    }
-  }
-
-  async #leaderAt(): Promise<number> {
-    const at = (await Promise.all(this.#addresses.map((address) => new Rqlite(address).leads()))).indexOf(true)
-    if (at < 0) throw new Error('no member of rqlite leads')
-    return at
+  protected kill(member: number): Promise<void> {
+    return stopServer(this.#children[member]!, 'SIGKILL')
   }
 
   async stopNodes(): Promise<void> {
@@ -149,9 +94,7 @@ export class OtherCluster implements RunningSystem {
     return this.stopNodes()
   }
 
-  /** Of rqlite only the leader is asked, as of dqlite: another member would pass everything on. */
   async #flags(): Promise<string[]> {
-    const addresses = this.name === 'etcd' ? this.#addresses.join() : this.#addresses[await this.#leaderAt()]!
-    return ['--system', this.name, '--addr', addresses]
+    return ['--system', this.name, '--addr', (await this.loadAddresses()).join()]
   }
 }

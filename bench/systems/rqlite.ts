@@ -1,6 +1,7 @@
-/** SQL to one member of rqlite, as JSON over HTTP. One that does not lead passes it on. Does not know how members are started. */
+/** Three members of rqlite, which syncs its Raft log in BoltDB by default, and rebuilds SQLite from that. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/errors.js'
+import { layoutIn, OtherCluster, type OtherPrograms } from './other-cluster.js'
 
 const patienceMs = 120_000
 /** Nothing tells when a leader is there again. */
@@ -14,7 +15,61 @@ interface Answer {
 /** Not now: its server starts, or has no leader. */
 class Unavailable extends Error {}
 
-export class Rqlite {
+export class RqliteCluster extends OtherCluster {
+  readonly name = 'rqlite'
+  protected readonly readyPattern = /service listening on/
+  readonly #members = this.layout.addresses.map((address) => new Member(address))
+
+  static async start(programs: OtherPrograms, dir: string, latencyMs?: number): Promise<RqliteCluster> {
+    const cluster = new RqliteCluster(programs, await layoutIn(dir, latencyMs))
+    await cluster.restartDead()
+    return cluster
+  }
+
+  override async restartDead(): Promise<void> {
+    await super.restartDead()
+    await Promise.all(this.#members.map((member) => member.whenReady()))
+  }
+
+  /** Who leads, and one who does not. */
+  async roles(): Promise<{
+    readonly leader: Member
+    readonly follower: Member
+    readonly killLeader: () => Promise<void>
+  }> {
+    const at = await this.#leaderAt()
+    return {
+      leader: this.#members[at]!,
+      follower: this.#members[(at + 1) % this.#members.length]!,
+      killLeader: () => this.kill(at),
+    }
+  }
+
+  protected argumentsOf(i: number): string[] {
+    const { dirs, addresses, peerAddresses, latencyMs } = this.layout
+    // Its heartbeats go at a tenth of the first.
+    const timeouts = ['-raft-timeout', '-raft-election-timeout', '-raft-leader-lease-timeout']
+    const timing = latencyMs === undefined ? [] : timeouts.map((flag) => `${flag}=${15 * latencyMs}ms`)
+    return [
+      ...['-node-id', String(i + 1), '-http-addr', addresses[i]!, '-raft-addr', peerAddresses[i]!, ...timing],
+      ...['-bootstrap-expect', String(dirs.length), '-join', peerAddresses.join(), dirs[i]!],
+    ]
+  }
+
+  /** Only the leader, as of dqlite: another member would pass everything on. */
+  protected async loadAddresses(): Promise<readonly string[]> {
+    return [this.layout.addresses[await this.#leaderAt()]!]
+  }
+
+  async #leaderAt(): Promise<number> {
+    const at = (await Promise.all(this.#members.map((member) => member.leads()))).indexOf(true)
+    if (at < 0) throw new Error('no member of rqlite leads')
+    return at
+  }
+}
+
+/** SQL as JSON over HTTP. One that does not lead passes it on. */
+class Member {
   readonly #base: string
 
   constructor(address: string) {

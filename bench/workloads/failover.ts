@@ -8,8 +8,9 @@ import { DqliteError } from '../../lib/errors.js'
 import type { Column, Figures } from '../report/measurement.js'
 import type { DqliteCluster } from '../systems/dqlite-cluster.js'
 import { runGenerator } from '../systems/generator.js'
+import type { EtcdCluster } from '../systems/etcd.js'
 import type { OtherCluster } from '../systems/other-cluster.js'
-import { whenAvailable } from '../systems/rqlite.js'
+import { whenAvailable, type RqliteCluster } from '../systems/rqlite.js'
 
 export const failoverColumns: readonly Column[] = [{ key: 'ms', title: 'next write after ms', unit: 'ms' }]
 export const handoverColumns: readonly Column[] = [
@@ -48,14 +49,14 @@ export async function measureFailover(cluster: DqliteCluster, loadgen: string | 
   return { ms }
 }
 
-export async function measureEtcdFailover(cluster: OtherCluster): Promise<Figures> {
+export async function measureEtcdFailover(cluster: EtcdCluster): Promise<Figures> {
   const { ms } = await cluster.ask('failover', { pids: cluster.pids.join() })
   await mend(cluster)
   return { ms: ms! }
 }
 
 /** A member that stays is asked, which passes the write on to the next leader. */
-export async function measureRqliteFailover(cluster: OtherCluster): Promise<Figures> {
+export async function measureRqliteFailover(cluster: RqliteCluster): Promise<Figures> {
   const { follower, killLeader } = await cluster.roles()
   await follower.exec(createTable)
   const beganMs = performance.now()

@@ -10,8 +10,9 @@ import { residentBytes } from '../process-costs.js'
 import type { Column, Figures } from '../report/measurement.js'
 import { openSqlite } from '../systems/alone.js'
 import { DqliteCluster, type DqliteSystem } from '../systems/dqlite-cluster.js'
-import { OtherCluster, type OtherPrograms } from '../systems/other-cluster.js'
-import { whenAvailable } from '../systems/rqlite.js'
+import { EtcdCluster } from '../systems/etcd.js'
+import type { OtherCluster, OtherPrograms } from '../systems/other-cluster.js'
+import { RqliteCluster, whenAvailable } from '../systems/rqlite.js'
 
 export const fillColumns: readonly Column[] = [
   { key: 'rowsPerSecond', title: 'rows per second', unit: 'count' },
@@ -91,7 +92,7 @@ export async function fillDqlite(system: DqliteSystem, dir: string, rows: number
 }
 
 export async function fillEtcd(programs: OtherPrograms, dir: string, rows: number): Promise<Figures> {
-  const cluster = await OtherCluster.start('etcd', programs, dir)
+  const cluster = await EtcdCluster.start(programs, dir)
   try {
     const { rows_per_s, database_bytes } = await cluster.ask('fill', { rows, 'value-size': valueBytes })
     const costs = await costsOfFilled(cluster, () => cluster.ask('last', { rows }))
@@ -102,7 +103,7 @@ export async function fillEtcd(programs: OtherPrograms, dir: string, rows: numbe
 }
 
 export async function fillRqlite(programs: OtherPrograms, dir: string, rows: number): Promise<Figures> {
-  const cluster = await OtherCluster.start('rqlite', programs, dir)
+  const cluster = await RqliteCluster.start(programs, dir)
   try {
     const { leader } = await cluster.roles()
     await leader.exec(createTable)

@@ -4,7 +4,8 @@ import type { Column, Figures } from '../report/measurement.js'
 import { openSqlite } from '../systems/alone.js'
 import type { RunningDqlite } from '../systems/dqlite.js'
 import { runGenerator } from '../systems/generator.js'
-import type { OtherCluster } from '../systems/other-cluster.js'
+import type { EtcdCluster } from '../systems/etcd.js'
+import type { RqliteCluster } from '../systems/rqlite.js'
 
 export const scanColumns: readonly Column[] = [
   { key: 'rowsPerSecond', title: 'rows per second', unit: 'count' },
@@ -28,11 +29,11 @@ export async function setUpScan({ cluster }: RunningDqlite): Promise<void> {
   for (let row = 0; row < rows; row += batch) await client.exec(fill, [row, row + batch])
 }
 
-export async function setUpEtcdScan(etcd: OtherCluster): Promise<void> {
+export async function setUpEtcdScan(etcd: EtcdCluster): Promise<void> {
   await etcd.ask('fill', { rows, 'value-size': etcdValueBytes })
 }
 
-export async function setUpRqliteScan(rqlite: OtherCluster): Promise<void> {
+export async function setUpRqliteScan(rqlite: RqliteCluster): Promise<void> {
   const { leader } = await rqlite.roles()
   await leader.exec(createTable)
   await leader.exec(fill, 0, rows)
@@ -49,7 +50,7 @@ export async function scanWithGo({ cluster }: RunningDqlite, loadgen: string, se
   return figuresOfGo(await runGenerator(loadgen, ['--addr', cluster.addresses.join(), ...args]))
 }
 
-export async function scanEtcd(etcd: OtherCluster, seconds: number): Promise<Figures> {
+export async function scanEtcd(etcd: EtcdCluster, seconds: number): Promise<Figures> {
   return figuresOfGo(await etcd.ask('scan', { rows, seconds }))
 }
 
@@ -61,7 +62,7 @@ export async function scanWithOurs({ cluster }: RunningDqlite, seconds: number):
 }
 
 /** One answer in JSON, whose first row comes with the last. Blobs stay in base64. */
-export async function scanRqlite(rqlite: OtherCluster, seconds: number): Promise<Figures> {
+export async function scanRqlite(rqlite: RqliteCluster, seconds: number): Promise<Figures> {
   const { leader } = await rqlite.roles()
   return timeScans(seconds, async (onRow) => {
     for (const row of await leader.query(select)) onRow(row)
