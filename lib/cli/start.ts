@@ -24,7 +24,6 @@ export interface StartFlags {
 
 /** Loopback: heartbeat 30 ms, election timeout 300 to 600 ms. The default is made for slower networks. */
 const networkLatencyNs = 20_000_000
-const resumeMs = 60_000
 
 const count = (n: number) => n.toLocaleString('en-US')
 const nameOf = (node: NodeProcess) => `node ${String(node.options.id)}`
@@ -75,18 +74,7 @@ async function tellStory(cluster: LocalCluster, clients: number, seconds: number
 
     // Acknowledgements that were under way when it died do not count: the new leader has to give one.
     const leaderAfter = await cluster.leader()
-    const resumed = workload.ledger.nextAcknowledgement()
-    const limit = new AbortController()
-    try {
-      await Promise.race([
-        resumed,
-        pause(resumeMs, AbortSignal.any([ending, limit.signal])).then(() => {
-          throw new DqliteError('TIMEOUT', `no write succeeded within ${resumeMs} ms after the leader was killed`)
-        }),
-      ])
-    } finally {
-      limit.abort()
-    }
+    await workload.nextAcknowledgement({ signal: ending })
     const pauseMs = workload.ledger.longestPauseMs(killedAtMs)
     say(`${clock()}${nameOf(leaderAfter)} leads; no write succeeded for ${count(Math.round(pauseMs))} ms`)
 

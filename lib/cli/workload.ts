@@ -2,6 +2,7 @@
  * Concurrent clients that write rows, and the ledger of what each was told: acknowledged, refused, or unknown. Knows
  * the client's promises about outcomes. Does not know which nodes are alive.
  */
+import { EventEmitter, once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '../client/client.js'
 import { DqliteError } from '../errors.js'
@@ -23,24 +24,10 @@ export class Ledger {
   refused = 0
   /** When each acknowledgement came, in the order they came. */
   readonly acknowledgedAtMs: number[] = []
-  #onAcknowledged: (() => void) | undefined
 
   acknowledge(key: string): void {
     this.acknowledged.add(key)
     this.acknowledgedAtMs.push(performance.now())
-    this.#onAcknowledged?.()
-    this.#onAcknowledged = undefined
-  }
-
-  /** The next acknowledgement from now on. */
-  nextAcknowledgement(): Promise<void> {
-    return new Promise((resolve) => {
-      const earlier = this.#onAcknowledged
-      this.#onAcknowledged = () => {
-        earlier?.()
-        resolve()
-      }
-    })
   }
 
   /** The longest time without an acknowledgement from `sinceMs` on. */
@@ -63,12 +50,18 @@ export interface WorkloadOptions {
   readonly timeoutMs?: number
 }
 
+/** Longer than any election, also on a busy machine. */
+const resumeMsMax = 60_000
+
 export class Workload {
   readonly ledger = new Ledger()
   /** Of each writer after each row; it may be changed while they write. */
   restMs = 0
   readonly #options: WorkloadOptions
   readonly #writers: Promise<void>[] = []
+  readonly #events = new EventEmitter<{ acknowledged: [] }>()
+  /** Aborted by the first error that ends a writer. */
+  readonly #failure = new AbortController()
   #isStopping = false
 
   constructor(options: WorkloadOptions) {
@@ -86,9 +79,23 @@ export class Workload {
     }
     for (let writer = 1; writer <= clients; writer++) {
       const written = this.#write(writer)
-      written.catch(() => undefined) // stop() reports it
+      written.catch((error: unknown) => this.#failure.abort(error))
       this.#writers.push(written)
     }
+  }
+
+  /** The next one from now on. Rejects with what has ended a writer, with the reason of `signal`, or with TIMEOUT. */
+  async nextAcknowledgement({
+    timeoutMs = resumeMsMax,
+    signal,
+  }: { readonly timeoutMs?: number; readonly signal?: AbortSignal } = {}): Promise<void> {
+    const late = new AbortController()
+    using _timer = setTimeout(
+      () => late.abort(new DqliteError('TIMEOUT', `no write succeeded within ${timeoutMs} ms`)),
+      timeoutMs,
+    )
+    const end = AbortSignal.any([late.signal, this.#failure.signal, ...(signal ? [signal] : [])])
+    await once(this.#events, 'acknowledged', { signal: end }).catch(() => end.throwIfAborted())
   }
 
   /** Lets every writer finish the row it is at. Rejects if one of them met an error that no failover explains. */
@@ -113,6 +120,7 @@ export class Workload {
         try {
           await client.exec(insertRow, [writer, number, `row ${number} of writer ${writer}, written over the wire`])
           ledger.acknowledge(key)
+          this.#events.emit('acknowledged')
         } catch (error) {
           // A key is never tried twice: an unknown outcome stays unknown until somebody looks.
           if (!(error instanceof DqliteError)) throw error

@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { gatherEvidence, judge } from '../../lib/cli/evidence.js'
 import type { LocalCluster } from '../../lib/cli/local-cluster.js'
 import { Workload, workloadDatabase } from '../../lib/cli/workload.js'
+import { Client } from '../../lib/client/client.js'
 import { startProcesses } from '../support/processes.js'
 
 const writeMs = 1000
@@ -30,6 +31,24 @@ async function holds(t: ExecutionContext, cluster: LocalCluster, workload: Workl
   t.log(`${acknowledged.size} acknowledged, ${unknown.size} unknown (${unknownPresent} there), ${refused} refused`)
 }
 
+test.serial('who waits for a write is told when none comes, and what has ended the writers', async (t) => {
+  const cluster = await startProcesses(t)
+  const workload = await startWorkload(t, cluster)
+  for (const node of cluster.nodes) node.signal('SIGSTOP')
+  const untilNoneComes = async (timeoutMs: number): Promise<void> => {
+    // Answers may be on their way.
+    for (;;) await workload.nextAcknowledgement({ timeoutMs })
+  }
+  try {
+    await t.throwsAsync(untilNoneComes(50), { code: 'TIMEOUT', message: /no write succeeded within 50 ms/ })
+  } finally {
+    for (const node of cluster.nodes) node.signal('SIGCONT')
+  }
+  await using db = new Client({ addresses: cluster.addresses, database: workloadDatabase })
+  await db.exec('DROP TABLE IF EXISTS event', [], { idempotent: true })
+  await t.throwsAsync(untilNoneComes(60_000), { message: /no such table: event/ })
+})
+
 test.serial('a leader that is killed twice under load loses no acknowledged row', async (t) => {
   const cluster = await startProcesses(t)
   const workload = await startWorkload(t, cluster)
@@ -40,7 +59,7 @@ test.serial('a leader that is killed twice under load loses no acknowledged row'
     await leader.kill('SIGKILL')
     const next = await cluster.leader()
     t.not(next.options.id, leader.options.id)
-    await workload.ledger.nextAcknowledgement()
+    await workload.nextAcknowledgement()
     t.log(`no write for ${Math.round(workload.ledger.longestPauseMs(killedAtMs))} ms`)
     await cluster.restart(leader)
   }
@@ -59,7 +78,7 @@ test.serial('a leader that is stopped and continued finds a successor and follow
   // Whoever asks the silent one must not wait for it.
   const next = await cluster.leader()
   t.not(next.options.id, leader.options.id)
-  await workload.ledger.nextAcknowledgement()
+  await workload.nextAcknowledgement()
   leader.signal('SIGCONT')
   await sleep(writeMs)
   await workload.stop()
@@ -90,7 +109,7 @@ test.serial('a cluster that loses all its nodes at once comes back with every ac
   const nodes = [...cluster.nodes]
   await Promise.all(nodes.map((node) => node.kill('SIGKILL')))
   for (const node of nodes) await cluster.restart(node)
-  await workload.ledger.nextAcknowledgement()
+  await workload.nextAcknowledgement()
   await workload.stop()
   await holds(t, cluster, workload)
 })

@@ -145,7 +145,7 @@ test.serial('a leader that is asked to end hands over: no request fails, none ha
     const leader = await cluster.leader()
     const beganMs = performance.now()
     const ended = leader.kill('SIGTERM')
-    await workload.ledger.nextAcknowledgement()
+    await workload.nextAcknowledgement()
     await ended
     await sleep(200)
     t.log(`no write for ${workload.ledger.longestPauseMs(beganMs).toFixed(1)} ms`)

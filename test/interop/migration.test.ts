@@ -27,7 +27,7 @@ async function migrate(
   const flags = ['--snapshot-threshold', '1024', '--snapshot-trailing', '8192']
   const cluster = await MixedCluster.start(t, ['C', 'C', 'C'], { flags })
   const workload: Workload = await cluster.startWorkload(2)
-  await workload.ledger.nextAcknowledgement()
+  await cluster.nextWrite(workload)
   const beganAtMs = performance.now()
   const untilMs = beganAtMs + interopSeconds * 1000
   const pauses: number[] = []
@@ -38,7 +38,7 @@ async function migrate(
         const atMs = performance.now()
         await leadElsewhere(cluster, member)
         await step(cluster, member, to, workload)
-        await workload.ledger.nextAcknowledgement()
+        await cluster.nextWrite(workload)
         await sleep(writeMs)
         pauses.push(Math.round(workload.ledger.longestPauseMs(atMs)))
       }

@@ -156,7 +156,7 @@ test('a spare of ours in a C cluster is promoted under writes, and leads', async
   t.timeout(90_000)
   const cluster = await MixedCluster.start(t, ['C', 'C', 'C'])
   const workload = await cluster.startWorkload()
-  await workload.ledger.nextAcknowledgement()
+  await cluster.nextWrite(workload)
   const spare = await cluster.launch('ours')
   await cluster.add(spare, 'spare')
   const roles = async (): Promise<string[]> =>
@@ -166,7 +166,7 @@ test('a spare of ours in a C cluster is promoted under writes, and leads', async
   await cluster.with((client) => client.assign(spare.id, 'voter'))
   t.deepEqual(await roles(), ['voter', 'voter', 'voter', 'voter'])
   await cluster.leadBy(spare)
-  await workload.ledger.nextAcknowledgement()
+  await cluster.nextWrite(workload)
   // Ours can change the roles of C members as well.
   await cluster.with((client) => client.assign(1, 'standby'))
   t.deepEqual(await roles(), ['standby', 'voter', 'voter', 'voter'])

@@ -9,6 +9,7 @@ import path from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { gatherEvidence, imageOf, judge } from '../../lib/cli/evidence.js'
 import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
+import { plainJson } from '../../lib/cli/output.js'
 import { Workload, workloadDatabase } from '../../lib/cli/workload.js'
 import { Client, type ClientOptions } from '../../lib/client/client.js'
 import { surveyCluster } from '../../lib/cli/survey.js'
@@ -274,15 +275,12 @@ export class MixedCluster {
 
   /** Or says why not: who has died, what has ended the writers, and what the members see. */
   async nextWrite(workload: Workload): Promise<void> {
-    const late = pause(2 * convergeMs, false, { ref: false })
-    if (await Promise.race([workload.ledger.nextAcknowledgement().then(() => true), late])) return
-    const seen = await surveyCluster({ addresses: this.addresses, answerTimeoutMs: 2000, electionMs: 0 }).then(
-      ({ diagnosis }) =>
-        JSON.stringify(diagnosis, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value)),
-      messageOf,
-    )
-    const writers = await workload.stop().then(() => 'they were still trying', messageOf)
-    throw this.#withLastWords('no write is acknowledged', `writers: ${writers}`, seen)
+    try {
+      await workload.nextAcknowledgement()
+    } catch (error) {
+      const survey = surveyCluster({ addresses: this.addresses, answerTimeoutMs: 2000, electionMs: 0 })
+      throw this.#withLastWords(messageOf(error), await survey.then(({ diagnosis }) => plainJson(diagnosis), messageOf))
+    }
   }
 
   #withLastWords(...story: string[]): Error {
