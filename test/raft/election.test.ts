@@ -334,7 +334,7 @@ test('a server left alone by a change of the running term leads in a new one: th
 
   // One that was to be demoted may have led, with our vote, to bring the change about.
   const voted = server({ configuration: members('1', '2s'), term: 6, votedFor: 2n, log: [3] })
-  t.like(voted, { state: 'leader', term: 7 })
+  t.like(voted, { state: 'leader', term: 7, hasCommittedInTerm: true })
 
   const fromSnapshot = server({
     term: 5,
