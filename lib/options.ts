@@ -46,7 +46,7 @@ export const nodeOptions = {
     'ms',
     100,
     3_600_000,
-    'Without progress for this long a snapshot transfer starts again. At least the time of 4 MiB at snapshotBytesPerSecondMax.',
+    'Without progress for this long a snapshot transfer starts again. At least the time of 4 MiB at snapshotBytesPerSecondMax: that of the slowest member, though only the own one is checked.',
   ),
   connectTimeoutMs: number(5000, 'ms', 10, 600_000, 'A connection attempt to a peer is given up after this.'),
   reconnectMs: number(1000, 'ms', 1, 600_000, 'Upper bound of the pause between connection attempts to a peer.'),
