@@ -277,7 +277,7 @@ function* objectionsTo(
   if (findings.forgotten !== undefined) losses.unshift(sayLoss(dir, findings.forgotten))
   if (losses.length > 0)
     yield `${losses.join('; ')}; the last one here is ${last.index} of term ${last.term}. ${lastCopyHint}`
-  const uncompared = isCompared ? undefined : whoIsNotCompared(dir, findings, others)
+  const uncompared = isCompared ? undefined : whoIsNotCompared(dir, findings, others, onWarning)
   if (uncompared !== undefined) yield uncompared
 }
 
@@ -299,7 +299,12 @@ function whyPreferred({ name, last: end, log: whole }: Survivor, dir: string, fi
   return undefined
 }
 
-function whoIsNotCompared(dir: string, findings: Findings, others: readonly Survivor[]): string | undefined {
+function whoIsNotCompared(
+  dir: string,
+  findings: Findings,
+  others: readonly Survivor[],
+  onWarning: OfflineOptions['onWarning'],
+): string | undefined {
   const servers = newestConfiguration(findings)?.servers ?? []
   // The log of a newcomer may not name it yet.
   const isListed = findings.marked.every((owner) => servers.some(({ id }) => id === owner))
@@ -308,7 +313,11 @@ function whoIsNotCompared(dir: string, findings: Findings, others: readonly Surv
   const doubts = others.map((other) => whyNoMember(other, servers))
   const owners = new Set(others.filter((_, i) => doubts[i] === undefined).map((other) => other.log?.marked[0] ?? other))
   for (const own of findings.marked) owners.delete(own)
-  if (otherMembers <= owners.size) return undefined
+  if (otherMembers <= owners.size) {
+    const unmarked = [...owners].filter((owner) => typeof owner === 'object' && owner.log !== undefined) as Survivor[]
+    if (otherMembers > owners.size - unmarked.length) onWarning?.(sayUnmarked(unmarked))
+    return undefined
+  }
   const members = servers.map(({ id, address, role }) => `${id} ${address} ${role}`).join(', ')
   const [compared, word] =
     others.length === 0
@@ -329,6 +338,10 @@ function whyNoMember({ name, last, log }: Survivor, servers: readonly Server[]):
   if (last.index > 0 || log.forgotten !== undefined || role === 'spare') return undefined
   return `${name} does not count: it has no entries, as where a disk is not mounted; a member that really has none is given as "0 0"`
 }
+
+const sayUnmarked = (others: readonly Survivor[]): string =>
+  `nothing says which member has run in ${others.map(({ name }) => name).join(', ')} (C dqlite leaves no mark): ` +
+  'each counts as one. If one is a copy of another, or of a removed member, somebody who may have more was not compared'
 
 const sayAmbiguous = (name: string): string =>
   `${name} ends in term 1, and numbers do not tell whether it is behind or was recovered and has more: ` +

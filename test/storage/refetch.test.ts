@@ -628,7 +628,30 @@ test('another directory of the same member does not count as another member that
   await beside(2, 3, 4)
 })
 
-test('nor does one without entries, as a start leaves it where the disk is not mounted, unless it is of a spare', async (t) => {
+test('who is counted without a mark is named, if it takes that one to have all members', async (t) => {
+  const warningsBeside = async (...marks: string[]): Promise<string[]> => {
+    const others = await Promise.all(
+      marks.map(async (mark) => {
+        const { disk } = await written()
+        if (mark !== '') disk.poke(file(mark), Buffer.alloc(0))
+        return { ...(await readSurvivor(dir, { disk })), name: mark || 'unmarked' }
+      }),
+    )
+    const warnings: string[] = []
+    const { disk } = await written()
+    await recover(dir, threeVoters.servers, {
+      disk,
+      others,
+      isCompared: false,
+      onWarning: (text) => warnings.push(text),
+    })
+    return warnings
+  }
+  t.regex((await warningsBeside('dqlite-member-2', '')).join(), /nothing says which member has run in unmarked \(/)
+  t.deepEqual(await warningsBeside('dqlite-member-2', 'dqlite-member-3', ''), [])
+})
+
+test('a directory without entries does not count, as a start leaves it where the disk is not mounted, unless it is of a spare', async (t) => {
   const beside = async (role: 'standby' | 'spare', mark: string) => {
     const { disk } = await written({ configuration: configurationOf('voter', role) })
     const mountPoint = new FaultyDisk({ seed: 1 })
