@@ -26,14 +26,16 @@ export const schemaRows = `(SELECT rowid AS place, rootpage, ${text('sql')} AS s
 export const schemaQuery = `SELECT type, name, sql, tbl_name FROM ${schemaRows}
   WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY type = 'table' DESC, place`
 
+// The functions of PRAGMAs are in every schema: in `main` a table may have the same name.
+
 /** Columns that can be written: generated ones are not among them. */
-const columnsQuery = "SELECT name FROM pragma_table_xinfo(?, 'main') WHERE hidden = 0 ORDER BY cid"
+const columnsQuery = "SELECT name FROM temp.pragma_table_xinfo(?, 'main') WHERE hidden = 0 ORDER BY cid"
 
 /** Is the rowid a value of its own? Not where it is the key, which then has no index, nor WITHOUT ROWID. */
-const ownRowidQuery = `SELECT NOT EXISTS (SELECT 1 FROM pragma_table_info(?1, 'main') WHERE pk)
-  OR EXISTS (SELECT 1 FROM pragma_index_list(?1, 'main') i, pragma_index_xinfo(i.name, 'main') c
+const ownRowidQuery = `SELECT NOT EXISTS (SELECT 1 FROM temp.pragma_table_info(?1, 'main') WHERE pk)
+  OR EXISTS (SELECT 1 FROM temp.pragma_index_list(?1, 'main') i, temp.pragma_index_xinfo(i.name, 'main') c
     WHERE i.origin = 'pk' AND c.cid = -1)`
-const takenNamesQuery = "SELECT lower(name) FROM pragma_table_xinfo(?, 'main')"
+const takenNamesQuery = "SELECT lower(name) FROM temp.pragma_table_xinfo(?, 'main')"
 export const rowidNames = ['rowid', '_rowid_', 'oid']
 
 /** The quote() of older members says Inf, which is a name in SQL; and a text ends for it with a NUL. */
@@ -79,7 +81,7 @@ const fromUtf16 = (literals: string, isBigEndian: boolean): string =>
 export const createsVirtualTable = (sql: string): boolean => /^create\s+virtual\b/i.test(sql)
 const isVirtual = ({ type, sql }: Entry): boolean => type === 'table' && createsVirtualTable(sql)
 /** Made and filled by the modules of virtual tables, or only named as if they were. */
-const shadowsQuery = "SELECT name FROM pragma_table_list WHERE type = 'shadow' AND schema = 'main'"
+const shadowsQuery = "SELECT name FROM temp.pragma_table_list WHERE type = 'shadow' AND schema = 'main'"
 /** Where AUTOINCREMENT goes on. It outlives the last such table, and nothing else makes it. */
 const sequences = 'sqlite_sequence'
 const sequencesQuery = `SELECT count(*) FROM ${schemaRows} WHERE name = '${sequences}'`

@@ -34,9 +34,9 @@ const pageBytesMin = 512
 export const checksOff = 'PRAGMA ignore_check_constraints = ON'
 
 /** By an expression, with a condition, or of a generated column that is not stored. */
-const computedIndexesQuery = `SELECT i.name, i.partial FROM sqlite_master t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) c
+const computedIndexesQuery = `SELECT i.name, i.partial FROM sqlite_master t, temp.pragma_index_list(t.name) i, temp.pragma_index_xinfo(i.name) c
   WHERE t.type = 'table' AND t.rootpage > 0
-    AND (i.partial OR c.cid = -2 OR c.cid IN (SELECT cid FROM pragma_table_xinfo(t.name) WHERE hidden = 2))`
+    AND (i.partial OR c.cid = -2 OR c.cid IN (SELECT cid FROM temp.pragma_table_xinfo(t.name) WHERE hidden = 2))`
 const indexDiffers =
   /^row \d+ (?:missing|values differ) from index (.*)$|^index (.*) stores an imprecise floating-point /s
 /** Computing explains that only for an index with a condition. */

@@ -71,6 +71,15 @@ test('as JSON each result is a line', async (t) => {
   )
 })
 
+test('tables are dumped that have the names of what a dump asks', async (t) => {
+  const names = ['table_info', 'table_xinfo', 'table_list', 'index_list', 'index_xinfo'].map((name) => `pragma_${name}`)
+  const tables = names.map((name) => `CREATE TABLE ${name} (k PRIMARY KEY); INSERT INTO ${name} VALUES ('kept');`)
+  t.is((await runHere('namesakes', `${tables.join('')} CREATE VIRTUAL TABLE words USING fts5 (a)`)).failure, '')
+  const { output, failure } = await runHere('namesakes', '.dump')
+  t.is(failure, '')
+  for (const name of names) t.true(output.includes(`INSERT INTO "${name}" (rowid,"k") VALUES(1,'kept');`), name)
+})
+
 const withC = hasCNode() ? test : test.skip
 withC('a dump is read by C dqlite, and one that it made is SQL, infinite numbers too', async (t) => {
   const other = await startCCluster(1)
