@@ -28,7 +28,8 @@ import type { Credentials } from './credentials.js'
 import { parseAddress, type ParsedAddress } from './dial.js'
 import { acceptNext, limitUnsentBytes } from './direct-socket.js'
 import { nodeCrypto } from './openssl.js'
-import { TlsAcceptor, whyUnauthorized } from './tls.js'
+import { TlsAcceptor } from './tls-acceptor.js'
+import { whyUnauthorized } from './tls.js'
 
 /** A client after its protocol word. `rest` is what has been read behind it; the socket is not read until somebody does. */
 export interface ClientConnection {

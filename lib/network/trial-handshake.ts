@@ -5,7 +5,8 @@
 import type { Socket } from 'node:net'
 import { duplexPair } from 'node:stream'
 import type { Trial } from './credentials.js'
-import { explain, TlsAcceptor, tlsDial, whyUnauthorized } from './tls.js'
+import { TlsAcceptor } from './tls-acceptor.js'
+import { explain, tlsDial, whyUnauthorized } from './tls.js'
 
 /** Nothing is waited for but the loop. Where that stands still for so long, the trial says nothing against the certificate. */
 const trialMsMax = 60_000

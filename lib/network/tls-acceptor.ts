@@ -1,0 +1,161 @@
+/**
+ * The server's end of TLS handshakes. Knows how many run at once, and whose turn it is. Does not know who is welcome
+ * (`whyUnauthorized`), nor what is said inside.
+ */
+import assert from 'node:assert/strict'
+import type net from 'node:net'
+import type tls from 'node:tls'
+import { minimumVersion, type Credentials, type Shown } from './credentials.js'
+import { nodeCrypto, nodeTls } from './openssl.js'
+import { explain, passOnClose } from './tls.js'
+
+/** Handshakes at once, each milliseconds of the loop; more wait. */
+const lanesMax = 64
+/** Each begins with a signature; more wait for the next turn of the loop. */
+const beginsPerTurnMax = 4
+/** While others wait, a handshake that has not come to an end by then gives way. */
+const patienceMs = 1000
+
+export interface Accepting {
+  /** The IP address it comes from. */
+  readonly from: string | undefined
+  /** Shows a certificate or none, from our authorities or not: `whyUnauthorized` says. */
+  readonly onSecure: (socket: tls.TLSSocket) => void
+  /** The connection has been closed. Not called for who soon hangs up himself, as a client does that has found the leader elsewhere. */
+  readonly onFailed: (why: string) => void
+}
+
+interface Waiting extends Accepting {
+  readonly raw: net.Socket
+}
+
+/** How many may wait, and for how long in all, is the caller's to limit. */
+export class TlsAcceptor {
+  readonly #credentials: Shown
+  readonly #idle: Lane[] = []
+  readonly #busy = new Map<Lane, Accepting['from']>()
+  readonly #waiting = new Set<Waiting>()
+  #begunInTurn = 0
+
+  constructor(credentials: Shown) {
+    this.#credentials = credentials
+  }
+
+  accept(raw: net.Socket, accepting: Accepting): void {
+    const waiting: Waiting = { raw, ...accepting }
+    this.#waiting.add(waiting)
+    raw.once('close', () => this.#waiting.delete(waiting))
+    // Lanes that are free now may be taken by those who wait for the next turn.
+    if (this.#busy.size + this.#waiting.size > lanesMax) for (const lane of this.#busy.keys()) if (lane.giveWay()) break
+    this.#next()
+  }
+
+  #next(): void {
+    while (this.#waiting.size > 0 && this.#busy.size < lanesMax && this.#begunInTurn < beginsPerTurnMax) {
+      const waiting = this.#firstInLine()
+      this.#waiting.delete(waiting)
+      if (waiting.raw.destroyed) continue
+      if (this.#begunInTurn++ === 0) setImmediate(this.#onTurn)
+      this.#begin(waiting)
+    }
+  }
+
+  readonly #onTurn = (): void => {
+    this.#begunInTurn = 0
+    this.#next()
+  }
+
+  /** The newest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second. */
+  #firstInLine(): Waiting {
+    const lanes = new Map<Accepting['from'], number>()
+    for (const from of this.#busy.values()) lanes.set(from, (lanes.get(from) ?? 0) + 1)
+    const lanesOf = ({ from }: Waiting): number => lanes.get(from) ?? 0
+    return [...this.#waiting].reduce((first, other) => (lanesOf(other) <= lanesOf(first) ? other : first))
+  }
+
+  #begin({ raw, from, onSecure, onFailed }: Waiting): void {
+    const { pem } = this.#credentials.current
+    let lane = this.#idle.pop()
+    // New certificates are for new connections.
+    if (lane?.pem !== pem) {
+      this.#idle.length = 0
+      lane = new Lane(pem)
+    }
+    this.#busy.set(lane, from)
+    const done = lane
+    lane.begin(
+      raw,
+      () => this.#waiting.size > 0,
+      (socket, why) => {
+        this.#busy.delete(done)
+        this.#idle.push(done)
+        if (socket !== undefined) onSecure(socket)
+        else if (why !== undefined) onFailed(why)
+        this.#next()
+      },
+    )
+  }
+}
+
+type Done = (socket: tls.TLSSocket | undefined, why?: string) => void
+
+/**
+ * One handshake at a time. A `tls.Server` does not say which connection has become which TLS connection; with one at a
+ * time there is no question.
+ */
+class Lane {
+  readonly pem: Credentials['current']['pem']
+  readonly #server: tls.Server
+  #raw: net.Socket | undefined
+  #timer: NodeJS.Timeout | undefined
+  #pace: 'quick' | 'slow' | 'given way' = 'quick'
+  #done: Done = () => undefined
+
+  constructor(pem: Credentials['current']['pem']) {
+    this.pem = pem
+    this.#server = nodeTls().createServer({
+      ...pem,
+      minVersion: minimumVersion,
+      requestCert: true,
+      // Whoever is not welcome is told why, and nothing else: `whyUnauthorized`.
+      rejectUnauthorized: false,
+      // Every connection shows its certificate: a ticket of an earlier one would not.
+      secureOptions: nodeCrypto().constants.SSL_OP_NO_TICKET,
+    })
+    this.#server.on('secureConnection', (socket) => this.#end(socket))
+    this.#server.on('tlsClientError', (error: NodeJS.ErrnoException) => {
+      if (error.code !== 'ECONNRESET') this.#end(undefined, explain(error))
+      else this.#end(undefined, this.#pace === 'quick' ? undefined : 'it took too long')
+    })
+  }
+
+  begin(raw: net.Socket, isAwaited: () => boolean, done: Done): void {
+    assert(this.#raw === undefined)
+    this.#raw = raw
+    this.#done = done
+    this.#pace = 'quick'
+    this.#timer = setTimeout(() => {
+      this.#pace = 'slow'
+      if (isAwaited()) this.giveWay()
+    }, patienceMs)
+    passOnClose(raw)
+    // Exactly one of the server's two events follows, also when `raw` is destroyed.
+    this.#server.emit('connection', raw)
+  }
+
+  /** True: its handshake took too long, and is over. Once: the lane is free only later in the turn, and for one. */
+  giveWay(): boolean {
+    if (this.#pace !== 'slow') return false
+    this.#pace = 'given way'
+    this.#raw?.destroy()
+    return true
+  }
+
+  #end(socket: tls.TLSSocket | undefined, why?: string): void {
+    clearTimeout(this.#timer)
+    assert(this.#raw !== undefined)
+    if (socket === undefined) this.#raw.destroy()
+    this.#raw = undefined
+    this.#done(socket, why)
+  }
+}
