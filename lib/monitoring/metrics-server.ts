@@ -24,10 +24,10 @@ export class MetricsServer {
       const [pathname] = request.url!.split('?', 1)
       const say = (status: number, text: string, type = 'text/plain; charset=utf-8'): void =>
         void response.writeHead(status, { 'content-type': type }).end(request.method === 'HEAD' ? undefined : text)
-      if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'only GET\n')
+      // It has none while an earlier answer is under way. Thousands fit in a packet: even to refuse each would hold the node's loop.
+      if (response.socket === null) request.socket.destroy()
+      else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'only GET\n')
       else if (pathname !== '/metrics') say(404, 'there is only /metrics\n')
-      // It has none while an earlier answer is under way. Thousands fit in a packet, and would hold the node's loop for seconds.
-      else if (response.socket === null) say(429, 'one request at a time\n')
       else if (!this.#isReady) say(503, 'the node is starting\n')
       else
         this.#registry.metrics().then(

@@ -29,8 +29,7 @@ test('Prometheus finds the node and its process there, and nothing else', async 
   const ask = 'GET /metrics HTTP/1.1\r\nHost: a\r\n'
   const socket = net.connect(metricsPort!, '127.0.0.1')
   socket.write(`${ask}\r\n${ask}Connection: close\r\n\r\n`)
-  const statuses = (await socket.toArray()).join('').match(/(?<=^HTTP\/1\.1 )\d+/gm)
-  t.deepEqual([...statuses!], ['200', '429'], 'one packet does not order many scrapes')
+  t.deepEqual(await socket.toArray(), [], 'one packet does not order many scrapes, nor refusals')
   for (let i = 0; i < 100; i++) {
     const silent = net.connect(metricsPort!, '127.0.0.1').on('error', () => undefined)
     t.teardown(() => silent.destroy())
