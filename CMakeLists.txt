@@ -186,7 +186,8 @@ else()
     native/function_binding.cc
     native/call_limit.cc
     native/socket_binding.cc
-    native/storage_binding.cc)
+    native/storage_binding.cc
+    native/tls_binding.cc)
   add_library(dqlite SHARED)
   if(NOT CMAKE_LIBRARY_OUTPUT_DIRECTORY)
     set(CMAKE_LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/Release) # where node-gyp-build looks

@@ -11,6 +11,7 @@ static Napi::Object Init(Napi::Env env, Napi::Object exports) {
   InitFiles(env, exports);
   InitSocket(env, exports);
   InitStorage(env, exports);
+  InitTls(env, exports);
   return exports;
 }
 

@@ -1,28 +1,18 @@
 // See call_limit.h.
 #include "call_limit.h"
 
-#include <dlfcn.h>
-
 #include <algorithm>
 #include <cassert>
 #include <system_error>
 
-namespace {
-
-template <typename Function>
-Function Find(const char* symbol) {
-  return reinterpret_cast<Function>(dlsym(RTLD_DEFAULT, symbol));
-}
-
-}  // namespace
+#include "host_symbols.h"
 
 CallLimit::CallLimit(int ms_max) : max_(ms_max) {
-  // Isolate::GetCurrent is static; the others are plain member functions without arguments, called with `this`.
-  const auto current = Find<void* (*)()>("_ZN2v87Isolate10GetCurrentEv");
-  terminate_ = Find<void (*)(void*)>("_ZN2v87Isolate18TerminateExecutionEv");
-  cancel_ = Find<void (*)(void*)>("_ZN2v87Isolate24CancelTerminateExecutionEv");
-  if (current == nullptr || terminate_ == nullptr || cancel_ == nullptr) return;
-  isolate_ = current();
+  // Plain member functions without arguments, called with `this`.
+  terminate_ = FindInHost<void(void*)>("_ZN2v87Isolate18TerminateExecutionEv");
+  cancel_ = FindInHost<void(void*)>("_ZN2v87Isolate24CancelTerminateExecutionEv");
+  if (terminate_ == nullptr || cancel_ == nullptr) return;
+  isolate_ = CurrentIsolate();
   Prepare();  // now: threads may be scarce later
 }
 

@@ -1,8 +1,8 @@
 // Ends a call into JavaScript that takes too long: nothing else could, because the loop waits for it. A thread looks at the
 // call that is under way, and sleeps while there are none, so that a call costs two atomic operations.
 //
-// Node-API has no word for it, V8 has: what node:vm does for its `timeout`. Its functions are looked up by name in the
-// process, so that one binary serves every version of Node; where they are missing nothing is ended.
+// Node-API has no word for it, V8 has: what node:vm does for its `timeout`. Where its functions are missing
+// (host_symbols.h) nothing is ended.
 #pragma once
 
 #include <atomic>

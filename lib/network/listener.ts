@@ -102,6 +102,8 @@ const keepAliveDelayMs = 5_000
  * of ours sees: a few hundred have all that the machine allows TCP, and the streams of members are throttled with theirs.
  */
 const clientUnsentBytesMax = 256 * 1024
+/** Who is refused after a longer handshake is not waited for: his certificates take up to thirty times their size, until he is gone. */
+const lingeringBytesMax = 8 * 1024
 /** Word, and the header of the first message up to its type. */
 const typeOffset = handshakeBytes + 4
 /** What every TLS connection begins with, and no dqlite one: a handshake record (RFC 8446 §5.1). */
@@ -366,15 +368,19 @@ class Arrival {
   }
 
   #secured(socket: tls.TLSSocket): void {
+    const { bytesRead } = this.#socket
     // The end of one is the end of the other, and is counted at the first.
     this.#socket = socket
     socket.on('error', () => socket.destroy())
     // Who was authorized by one certificate must not go on with another.
     socket.disableRenegotiation()
     const why = whyUnauthorized(socket)
-    if (why !== undefined) return this.#refuse(why)
-    socket.on('readable', this.#onReadable)
-    this.#read()
+    if (why === undefined) {
+      socket.on('readable', this.#onReadable)
+      return this.#read()
+    }
+    this.#refuse(why)
+    if (bytesRead > lingeringBytesMax) socket.destroySoon()
   }
 
   /** Says why in a way that every client understands, and hears no more of it. Its time is still limited. */

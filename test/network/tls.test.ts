@@ -513,3 +513,45 @@ test('what an application accepted carries TLS, the bytes it has read already in
   t.is(String((await once(socket, 'data'))[0]), 'served')
   socket.destroy()
 })
+
+test("a stranger's chain is checked no further than to its first fault: the rest could take a second", async (t) => {
+  const { listener } = await listen(t)
+  // Times are looked at with the signatures, one certificate after the other.
+  const { cert, key } = stranger.issue({ notAfter: new Date(Date.now() - hourMs) })
+  for (const maxVersion of ['TLSv1.2', 'TLSv1.3'] as const) {
+    const socket = connectTls(t, listener.address, { cert: cert + stranger.cert, key, maxVersion })
+    t.is(await answer(socket), '23 your certificate is not from an authority in tls.ca')
+  }
+})
+
+/** With so many bytes of names. */
+const largeOf = (issuer: Authority, bytes: number): tls.ConnectionOptions => {
+  const { cert, key } = issuer.issue({ names: Array.from({ length: bytes / 64 }, () => 'a'.repeat(62)) })
+  return { cert, key }
+}
+
+test('certificates of 31 KiB are taken, those of 32 are not looked at', async (t) => {
+  const heard = await listen(t)
+  const welcome = connectTls(t, heard.listener.address, largeOf(authority, 31 * 1024))
+  welcome.write(hello)
+  t.is(String((await once(welcome, 'data'))[0]), 'served')
+  connectTls(t, heard.listener.address, largeOf(authority, 32 * 1024)).write(hello)
+  await until(() => heard.warnings.length + heard.sockets.length > 1, 'a verdict')
+  t.regex(heard.warnings.join(), /handshake failed: its certificates have more than 32768 bytes/)
+})
+
+test('who is refused is not waited for, if what he has shown takes much memory', async (t) => {
+  const { listener } = await listen(t, { bind: false, handshakeTimeoutMs: hourMs })
+  const accepted: net.Socket[] = []
+  const server = await rawServer((raw) => {
+    accepted.push(raw)
+    listener.accept(raw, new Uint8Array())
+  })
+  t.teardown(() => server.close())
+  for (const bytes of [64, 16 * 1024]) {
+    const socket = connectTls(t, server.address, { ...largeOf(stranger, bytes), allowHalfOpen: true } as object)
+    await once(socket.resume(), 'end')
+  }
+  await until(() => accepted[1]!.destroyed, 'the end of the large one')
+  t.false(accepted[0]!.destroyed)
+})
