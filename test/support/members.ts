@@ -120,6 +120,7 @@ export class MemberProcess {
 }
 
 const convergeMs = 30_000
+const handoverRestMs = 50
 const pageBytes = 4096
 
 /** In-header size, big-endian. */
@@ -163,6 +164,7 @@ export class MixedCluster {
   readonly dir: string
   readonly #t: ExecutionContext
   readonly #flags: readonly string[]
+  readonly #workloads: Workload[] = []
   #lastId = 0
 
   private constructor(t: ExecutionContext, dir: string, flags: readonly string[]) {
@@ -253,14 +255,24 @@ export class MixedCluster {
     )
   }
 
+  /** An heir that gets no processor for a second would be far behind again, if the writers went on at their pace. */
+  #slowWriters(): Disposable {
+    const restsMs = this.#workloads.map(({ restMs }) => restMs)
+    for (const workload of this.#workloads) workload.restMs = Math.max(workload.restMs, handoverRestMs)
+    return { [Symbol.dispose]: () => restsMs.forEach((restMs, i) => (this.#workloads[i]!.restMs = restMs)) }
+  }
+
   /** TRANSFER until it leads: another election may come between. */
   async leadBy(member: MemberProcess): Promise<void> {
     const story: string[] = []
     for (let tries = 0; tries < 20; tries++) {
       const leader = await this.leader()
+      // Or the next kill would leave no majority, and nothing would say why.
+      if (this.members.some(({ deaths }) => deaths.length > 0)) throw this.#withLastWords('a member has died', ...story)
       if (leader === member) return
       story.push(`${Math.round(performance.now())} ms: ${leader.options.id} (${leader.kind}) leads`)
       try {
+        using _slow = leader.kind === 'C' ? this.#slowWriters() : undefined
         if (leader.kind === 'C') await this.#catchUp(member, leader)
         await this.with((client) => client.transfer(member.id))
       } catch (error) {
@@ -316,6 +328,7 @@ export class MixedCluster {
     // A test that has failed must not leave its writers behind; what they met is not its failure.
     this.#t.teardown(() => workload.stop().catch(() => undefined))
     await workload.start()
+    this.#workloads.push(workload)
     return workload
   }
 
