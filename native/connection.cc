@@ -244,6 +244,9 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
       kind |= OneOf(a, {"sqlite_master", "sqlite_temp_master"}) ? kSchema : kRows;
       dqlite_journal_if_keys_are_computed(connection->db_, a, schema);
       break;
+    case SQLITE_READ:
+      if (OneOf(a, {"pragma_data_version"})) kind |= kAsksConnection;
+      break;
     case SQLITE_FUNCTION:
       if (OneOf(b, {"count"})) kind |= kCounts;
       break;

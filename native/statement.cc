@@ -98,7 +98,7 @@ bool Statement::changes_rows() const {
   return (kind_ & kRows) != 0 && (kind_ & (kTransaction | kAttach | kPragma | kRebuilds | kVacuum | kSchema)) == 0;
 }
 bool Statement::depends_on_connection() const {
-  return !is_cacheable() || (kind_ & (kTransaction | kTemporary)) != 0;
+  return !is_cacheable() || (kind_ & (kTransaction | kTemporary | kAsksConnection)) != 0;
 }
 bool Statement::is_transaction() const { return (kind_ & kTransaction) != 0; }
 bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }

@@ -25,6 +25,7 @@ enum Kind : uint32_t {
   kForgetsSchema = 16384,  // a PRAGMA that is allowed at some times only
   kSetsConnection = 32768,  // something may stay in the connection: a setting, or what is temporary
   kMayCommit = 65536,  // COMMIT, RELEASE
+  kAsksConnection = 131072,  // for a number that each connection counts for itself
 };
 
 }  // namespace engine

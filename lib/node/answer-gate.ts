@@ -51,6 +51,11 @@ export class AnswerGate {
     return this.#dependsOn > this.#replicator.lastApplied
   }
 
+  /** Not even a refusal may go round the gate. What the request has only seen may be in a temporary table, for the next one to read. */
+  get isEntangled(): boolean {
+    return this.#hasAppended || this.isAhead
+  }
+
   /** The answer waits for what is not in the log, and may never be. */
   get awaitsEntry(): boolean {
     return this.#showsSchema && this.#release !== undefined

@@ -409,11 +409,7 @@ export class DatabaseHandle {
       this.#life.move('queued')
       return false
     }
-    if (!statement.needsWriteTurn) {
-      // It looks at the committed view, where what its own text has seen or written must be by then.
-      const wouldGoBack = this.#gate.isAhead && !this.#transaction.isOpen && !statement.isTransaction
-      return wouldGoBack ? this.#waitForCommits() : this.#run()
-    }
+    if (!statement.needsWriteTurn) return this.#runInOrder()
     this.#holdings.view.forecast.onTurnAsked()
     const { nameClash } = lane
     if (nameClash !== undefined) {
@@ -421,7 +417,7 @@ export class DatabaseHandle {
       return false
     }
     const admission = lane.acquire(this)
-    if (admission === 'taken') return statement.isVacuum ? this.#waitForCommits() : this.#run()
+    if (admission === 'taken') return this.#runInOrder()
     if (admission === 'queued') this.#life.move('queued')
     else this.#failure(admission)
     return false
@@ -439,7 +435,13 @@ export class DatabaseHandle {
   }
 
   readonly #onTurn = (): void => {
-    if (this.#statement.isVacuum ? this.#waitForCommits() : this.#run()) this.#continueText()
+    if (this.#runInOrder()) this.#continueText()
+  }
+
+  /** As `#run`. VACUUM, which rewrites every page, waits for what is in flight. */
+  #runInOrder(): boolean {
+    const statement = this.#statement
+    return statement.isVacuum || this.#holdings.view.wouldGoBack(statement) ? this.#waitForCommits() : this.#run()
   }
 
   #continueText(): void {
@@ -449,8 +451,8 @@ export class DatabaseHandle {
 
   /** The lane says: not in time, or not any more. Nothing has happened. */
   refuseTurn(failure: Failure): void {
-    if (this.#gate.hasAppended) {
-      // Earlier statements of this text are in flight: the refusal of a later one must not overtake their commit.
+    if (this.#gate.isEntangled) {
+      // The refusal of a later statement must not overtake the commit of what the earlier ones have written or seen.
       this.#life.move('running')
       return this.#failure(failure)
     }
@@ -476,7 +478,7 @@ export class DatabaseHandle {
     })
   }
 
-  /** Waits for what is in flight of this database. VACUUM does, which rewrites every page. */
+  /** For what is in flight of this database. */
   #waitForCommits(): boolean {
     if (this.lane.database.speculative === 0) return this.#run()
     this.#life.move('room')
@@ -820,7 +822,7 @@ export class DatabaseHandle {
       case 'barrier':
       case 'queued':
       case 'room':
-        if (this.#gate.hasAppended || this.#life.is('room')) return false
+        if (this.#gate.isEntangled || this.#life.is('room')) return false
         this.lane.forget(this)
         this.#life.move('idle')
         this.#cursor.giveBack()

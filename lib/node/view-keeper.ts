@@ -32,6 +32,14 @@ export class ViewKeeper {
     return this.#isFirstRead(statement) && this.forecast.willWrite(statement.shape)
   }
 
+  /** It would look at the committed view, where what its own text has seen or written is not yet. */
+  wouldGoBack({ needsWriteTurn, isTransaction }: Statement): boolean {
+    const { lane, connection } = this.#handle
+    if (needsWriteTurn || isTransaction || !this.#gate.isAhead) return false
+    // While a worker may commit, the addon gives that view to a transaction that has none.
+    return !connection.inTransaction || (!connection.isReading && lane.holder?.working !== undefined)
+  }
+
   /** A transaction that begins with it would get the committed view, and no reservation. */
   beginsReaders({ shape }: Statement): boolean {
     return this.forecast.willOnlyRead(shape) && !this.forecast.willWrite(shape)

@@ -56,6 +56,11 @@ static void FinishProgram(struct Vdbe* program, struct Parse* parse);
 #define DQLITE_VIEW_pParse UseView(pParse
 struct Table;
 static int UseView(struct Parse* parse, struct Table* table);
+#define cannotBeFunction(...) DQLITE_FROM_##__VA_ARGS__)
+#define DQLITE_FROM_Parse (cannotBeFunction)(Parse
+#define DQLITE_FROM_pParse UseTable(pParse
+struct SrcItem;
+static int UseTable(struct Parse* parse, struct SrcItem* source);
 #define sqlite3UnlinkAndDeleteTable(...) DQLITE_DROP_TABLE_##__VA_ARGS__)
 #define DQLITE_DROP_TABLE_sqlite3 (sqlite3UnlinkAndDeleteTable)(sqlite3
 #define DQLITE_DROP_TABLE_db Drop(sqlite3UnlinkAndDeleteTable, db
@@ -604,10 +609,17 @@ static void FinishProgram(Vdbe* program, Parse* parse) {
   (sqlite3VdbeMakeReady)(program, parse);
 }
 
-// A program looks whether the schema has changed only if it reads a table. One with a view of constants would outlive that view.
+// A program looks whether the schema has changed only if it reads a table. One with a view of constants, or with a table that
+// turns out not to matter, would outlive it: and succeed by one that is not committed. Also for virtual tables.
 static int UseView(Parse* parse, Table* table) {
-  if (IsView(table)) sqlite3CodeVerifySchema(parse, sqlite3SchemaToIndex(parse->db, table->pSchema));
+  if (!IsOrdinaryTable(table)) sqlite3CodeVerifySchema(parse, sqlite3SchemaToIndex(parse->db, table->pSchema));
   return (sqlite3ViewGetColumnNames)(parse, table);
+}
+
+// The same for the others that stand behind a FROM. A CTE has no table yet.
+static int UseTable(Parse* parse, SrcItem* source) {
+  if (source->pSTab != 0) sqlite3CodeVerifySchema(parse, sqlite3SchemaToIndex(parse->db, source->pSTab->pSchema));
+  return (cannotBeFunction)(parse, source);
 }
 
 // Programs point to what is freed here. SQLite tells them by the version of the schema alone, which anybody may set back.

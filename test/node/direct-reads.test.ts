@@ -313,6 +313,17 @@ test('to our own client the empty text in a column of dates is not NULL', async 
   for (let i = 0; i < 2; i++) t.deepEqual([...(await client.query('SELECT d FROM t'))], [{ d: '' }, { d: null }])
 })
 
+test('the version of the data is that of one connection, however often it is asked', async (t) => {
+  const { server, client } = await start(t)
+  const asker = await WireClient.open(server)
+  const seen = new Set<unknown>()
+  for (let id = 3; id < 8; id++) {
+    seen.add(await asker.value('SELECT data_version FROM pragma_data_version'))
+    await client.exec(`INSERT INTO a VALUES(${id}, 'more')`)
+  }
+  t.is(seen.size, 5)
+})
+
 test('a plan that is asked for again is that of the schema as it is now', async (t) => {
   const { client } = await start(t)
   const plan = async (): Promise<unknown> =>

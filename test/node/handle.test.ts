@@ -40,7 +40,7 @@ async function start(t: ExecutionContext, limits: Parameters<typeof startServer>
 }
 
 /** `sql` is run by a worker. Resolves when `meanwhile` was called, after the worker has ended and before the handle knows. */
-function endsOnWorker(handle: DatabaseHandle, sql: string, meanwhile: () => void): Promise<Request> {
+function endsOnWorker(handle: DatabaseHandle, sql: string, meanwhile: () => unknown): Promise<Request> {
   const statement = handle.connection.prepare(Buffer.from(sql)).statement!
   const executeOnWorker = statement.executeOnWorker.bind(statement)
   const request = new Request()
@@ -48,7 +48,7 @@ function endsOnWorker(handle: DatabaseHandle, sql: string, meanwhile: () => void
     statement.execute = () => ({ kind: 'overBudget' })
     statement.executeOnWorker = async () => {
       const outcome = await executeOnWorker()
-      meanwhile()
+      await meanwhile()
       resolve(request)
       return outcome
     }
@@ -110,6 +110,49 @@ test('also for one that a worker has committed, of which the loop has not heard'
   t.is(held!.outcome, undefined)
   replicator.commit()
   t.is(held!.outcome, 'ok')
+})
+
+test('a transaction sees what its text has written before it, also beside a worker that has committed', async (t) => {
+  const { replicator, one, two } = await start(t)
+  replicator.auto = false
+  // While a worker compiles the long one, another client gets the turn.
+  const text = send(one, `INSERT INTO a VALUES(2); BEGIN; SELECT 1 FROM a WHERE x = '${'x'.repeat(40_000)}'`)
+  await endsOnWorker(two, 'INSERT INTO a VALUES(3)', async () => {
+    await until(() => replicator.holds === 1)
+    replicator.auto = true
+    replicator.commit()
+  })
+  t.is(await text.ended(), 'ok')
+  t.is(await exec(one, 'SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM a WHERE x = 2)'), 'ok')
+})
+
+for (const how of ['refused', 'interrupted'])
+  test(`a text that has copied rows in flight is not ${how} before they are committed`, async (t) => {
+    const { replicator, one, two, three } = await start(t)
+    replicator.auto = false
+    send(three, 'INSERT INTO a VALUES(2)')
+    // The long one is compiled by a worker, so another client gets the turn before it.
+    const text = send(one, `CREATE TEMP TABLE copy AS SELECT * FROM a; INSERT INTO a VALUES('${'x'.repeat(40_000)}')`)
+    send(two, 'BEGIN IMMEDIATE')
+    await until(() => one.lane.writersQueued === 1)
+    if (how === 'refused') one.lane.refuseQueued()
+    else t.false(one.interrupt())
+    t.is(text.outcome, undefined, 'its next request could read the copy')
+    one.lane.refuseQueued()
+    replicator.commit()
+    t.is(await text.ended(), notLeader)
+  })
+
+test('a query does not succeed by a table in flight that it names and does not read', async (t) => {
+  const { replicator, one, two, three } = await start(t)
+  replicator.auto = false
+  send(one, 'CREATE TABLE b(x); CREATE VIRTUAL TABLE words USING fts5(x)')
+  await until(() => replicator.holds === 1)
+  const ask = (handle: DatabaseHandle, table: string) =>
+    send(handle, `SELECT 1 ORDER BY (SELECT x FROM ${table})`, 'querySql')
+  const requests = [ask(two, 'b'), ask(three, 'words')]
+  await replicator.loseLeadership()
+  for (const request of requests) t.not(await request.ended(), 'ok')
 })
 
 test('what is missing is not told by a leader that may be deposed', async (t) => {

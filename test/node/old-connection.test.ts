@@ -85,6 +85,15 @@ for (const [dropped, sql] of [
     t.regex(await old.exec(sql), /no such/)
   })
 
+for (const table of ['TABLE t (a)', 'VIRTUAL TABLE t USING fts5 (a)'])
+  test(`nor does a query outlive a ${table} that it names and does not read`, async (t) => {
+    const { old, other, run } = await start(t, `CREATE ${table}`)
+    const sql = 'SELECT 1 WHERE 0 ORDER BY (SELECT a FROM t)'
+    await run(old, sql)
+    await run(other, 'DROP TABLE t')
+    t.regex(await old.exec(sql), /no such table/)
+  })
+
 test('a temporary table is not freed under a statement, within which another finds the schema changed', async (t) => {
   const { old, other, run } = await start(
     t,
