@@ -337,8 +337,8 @@ napi_value DatabaseCheckpoint(const Call& call) {
 napi_value DatabaseFreeUnused(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->FreeUnused(call.Size(0))));
 }
-// trim(imagesMax) → there were some
-napi_value DatabaseTrim(const Call& call) { return call.FromBool(DatabaseOf(call)->Trim(call.Size(0))); }
+// trim(imagesMax, imagesKept) → there were more
+napi_value DatabaseTrim(const Call& call) { return call.FromBool(DatabaseOf(call)->Trim(call.Size(0), call.Size(1))); }
 napi_value DatabaseLivePages(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->LivePages()));
 }

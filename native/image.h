@@ -17,9 +17,8 @@ namespace vfs {
 
 // The committed view of one instant, pinned: page after page, with the size in page 1's header equal to the number of
 // pages (disk-format §8). Keeps the old content when the database is replaced or forgotten. It holds up neither the
-// checkpoint nor the log: a main page that is replaced before it was read here leaves its old image to us. A log that
-// cannot begin again costs every reader a look at each of its regions, for every page. That happens only while the database is
-// smaller than the image (decision 10).
+// checkpoint nor the log: a main page that is replaced, or cut off, before it was read here leaves its old image to us. A log
+// that could not begin again would cost every reader a look at each of its regions, for every page (decision 10).
 class Image {
  public:
   friend class Database;

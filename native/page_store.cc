@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <atomic>
 #include <cstddef>
+#include <cassert>
 #include <cstring>
 #include <new>
 #include <unordered_set>
@@ -94,8 +95,9 @@ class MemoryPageStore final : public PageStore {
   PageRef Add(const uint8_t* image) override {
     if (partial_ == nullptr && !AddSlab()) return kNoPage;
     Slab* slab = partial_;
+    if (slab->trimmed < slab->freed) untrimmed_--;
+    else if (slab->trimmed > 0) slab->trimmed--;
     uint8_t* const page = slab->freed > 0 ? slab->Page(slab->free[--slab->freed]) : slab->UnusedPage();
-    slab->trimmed = std::min(slab->trimmed, slab->freed);
     if (++slab->used == kSlabPages) Unlink(slab);
     ASAN_UNPOISON_MEMORY_REGION(page, kPageBytes);
     std::memcpy(page, image, kPageBytes);
@@ -118,11 +120,12 @@ class MemoryPageStore final : public PageStore {
     Slab* slab = reinterpret_cast<Slab*>(ref & ~static_cast<PageRef>(kSlabBytes - 1));
     slab->free[slab->freed++] = static_cast<uint8_t>(ref % kSlabBytes / kPageBytes);
     ASAN_POISON_MEMORY_REGION(reinterpret_cast<void*>(ref), kPageBytes);
-    is_trimmed_ = false;
+    untrimmed_++;
     pages_--;
     if (slab->used-- == kSlabPages) Link(slab);
     if (slab->used == 0 && (slab->next != nullptr || slab->previous != nullptr)) {
       Unlink(slab);
+      untrimmed_ -= slab->freed - slab->trimmed;
       slabs_.erase(slab);
       slabs::Free(slab);
       releases_++;
@@ -130,12 +133,12 @@ class MemoryPageStore final : public PageStore {
   }
 
   // One page that stays keeps its slab: without this an UPDATE of nearly all rows would leave a database twice in memory.
-  bool Trim(uint64_t images_max) override {
-    if (is_trimmed_ || getpagesize() != kPageBytes) return false;  // a larger one would take its neighbours along
-    uint64_t images = 0;
-    for (Slab* slab = partial_; slab != nullptr; slab = slab->next) {
-      if (images >= images_max) return true;
-      images += slab->freed - slab->trimmed;
+  bool Trim(uint64_t images_max, uint64_t images_kept) override {
+    if (untrimmed_ <= images_kept || getpagesize() != kPageBytes) return false;  // a larger one would take its neighbours along
+    const uint64_t left = untrimmed_ - std::min(images_max, untrimmed_ - images_kept);
+    for (Slab* slab = partial_; untrimmed_ > left; slab = slab->next) {
+      assert(slab != nullptr);
+      untrimmed_ -= slab->freed - slab->trimmed;
       // With a comparison of its own: libc++'s sort of plain numbers brings that of long double along (scripts/symbols.mjs).
       std::sort(slab->free + slab->trimmed, slab->free + slab->freed, [](auto a, auto b) { return a < b; });
       while (slab->trimmed < slab->freed) {
@@ -145,8 +148,7 @@ class MemoryPageStore final : public PageStore {
         madvise(slab->Page(first), count * kPageBytes, MADV_DONTNEED);  // refused, for locked memory: it stays
       }
     }
-    is_trimmed_ = true;
-    return images > 0;
+    return true;
   }
 
  private:
@@ -176,11 +178,13 @@ class MemoryPageStore final : public PageStore {
   static_assert(kSlabPages <= UINT8_MAX);
 
   bool AddSlab() {
-    void* const spare = slabs::spares.Take();
+    // There may be thousands of small databases: of its first one each touches only what it needs, and all of a spare is touched.
+    const bool is_first = slabs_.empty();
+    void* const spare = is_first ? nullptr : slabs::spares.Take();
     void* const memory = spare != nullptr ? spare : slabs::Map();
     if (memory == nullptr) return false;
     Slab* slab = new (memory) Slab{};
-    slab->touches_ahead = spare == nullptr && !slabs_.empty();  // there may be thousands of small databases
+    slab->touches_ahead = spare == nullptr && !is_first;
     slabs_.insert(slab);
     Link(slab);
     return true;
@@ -202,7 +206,7 @@ class MemoryPageStore final : public PageStore {
   Slab* partial_ = nullptr;
   uint64_t pages_ = 0;
   uint64_t releases_ = 0;
-  bool is_trimmed_ = true;
+  uint64_t untrimmed_ = 0;  // freed pages that take memory
 };
 
 }  // namespace

@@ -23,8 +23,9 @@ class PageStore {
   virtual void Read(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const = 0;
   virtual void Free(PageRef ref) = 0;
   virtual uint64_t Pages() const = 0;
-  // Gives the memory of about so many freed images back to the system, which is dear to get again. False: there were none.
-  virtual bool Trim(uint64_t /*images_max*/) { return false; }
+  // Gives the memory of about so many freed images back to the system, which is dear to get again. False: there were
+  // no more than it may keep.
+  virtual bool Trim(uint64_t /*images_max*/, uint64_t /*images_kept*/) { return false; }
   // How often Free has given a megabyte back by itself, which takes as long as to free a thousand images.
   virtual uint64_t Releases() const { return 0; }
 

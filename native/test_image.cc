@@ -92,6 +92,26 @@ TEST_ON_BOTH_STORES(WhatAClosedImageHasKeptIsGivenUpInPartsAndStaysForAnother) {
   CHECK(node->FreeUnused(SIZE_MAX) == 0 && node->LivePages() == node->pages());
 }
 
+TEST_ON_BOTH_STORES(TheLogOfADatabaseThatHasShrunkBeginsAgainBesideAnImage) {
+  TestNode node;
+  auto connection = node.Connect();
+  const auto write = [&](const std::string& sql) {
+    CHECK(Exec(*connection, sql).empty());
+    CHECK(node->Publish(node->speculative()) && node->Checkpoint());
+  };
+  write("CREATE TABLE t AS SELECT randomblob(3000) AS v FROM (" + Big(100) + ")");
+  const std::string expected = node.Image();
+  vfs::Image image(node.slot()->database);
+  std::string content(expected.size(), '\0');
+  const size_t begun = image.Read(reinterpret_cast<uint8_t*>(content.data()), 50 * 4096 + 7);
+  write("DELETE FROM t WHERE rowid > 10; VACUUM");
+  CHECK(node->frames() == 0 && node->LivePages() == node->pages() + expected.size() / 4096 - 50);
+  write("INSERT INTO t SELECT randomblob(3000) FROM (" + Big(70) + ")");
+  image.Read(reinterpret_cast<uint8_t*>(content.data()) + begun, content.size() - begun);
+  CHECK(content == expected);
+  CHECK(node->LivePages() == node->pages());
+}
+
 TEST(AnImageIsPinnedAndRestoresInAnyChunks) {
   TestNode node;
   auto connection = node.Connect();

@@ -26,7 +26,7 @@ TEST(PagesAreGivenBack) {
   TestRandom random(6);
   uint8_t page[4096] = {};
   for (int round = 0; round < 20000; round++) {
-    if (random.Below(50) == 0) store->Trim(random.Below(8));
+    if (random.Below(50) == 0) store->Trim(random.Below(8), random.Below(2) * 100);
     if (refs.empty() || random.Below(100) < (round < 10000 ? 60u : 40u)) {
       page[0] = page[4095] = static_cast<uint8_t>(random.Next());
       refs.push_back(store->Add(page));
@@ -55,8 +55,10 @@ TEST(FreedPagesBetweenOthersTakeNoMemoryOnceTrimmed) {
     if (i % 10 != 0) store->Free(refs[i]);
   }
   const bool trims = getpagesize() == 4096;
-  CHECK(store->Trim(100) == trims);
-  while (store->Trim(100)) {
+  CHECK(!store->Trim(100, 1800));
+  CHECK(store->Trim(SIZE_MAX, 1799) == trims);
+  CHECK(!store->Trim(100, 1799) && store->Trim(100, 1500) == trims);  // it has stopped after one slab
+  while (store->Trim(100, 0)) {
   }
   for (size_t i = 0; i < refs.size(); i++) {
     uint8_t last = 0;
@@ -64,6 +66,18 @@ TEST(FreedPagesBetweenOthersTakeNoMemoryOnceTrimmed) {
     store->Read(refs[i], 4095, 1, &last);  // what the system has taken comes back as zeros
     CHECK(last == (trims && i % 10 != 0 ? 0 : 7));
   }
+}
+
+TEST(ASmallDatabaseGetsNoMemoryThatAnotherHasTouched) {
+  const std::vector<uint8_t> page(4096, 7);
+  auto large = vfs::MakeMemoryPageStore();
+  for (int i = 0; i < 3000; i++) large->Add(page.data());
+  large.reset();
+  auto small = vfs::MakeMemoryPageStore();
+  const vfs::PageRef far = small->Add(page.data()) + 200 * 4096;
+  uint8_t byte = 1;
+  small->Read(far, 0, 1, &byte);
+  CHECK(byte == 0);
 }
 
 TEST(AChildProcessGetsNoCopyOfThePages) {

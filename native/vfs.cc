@@ -6,7 +6,6 @@
 #include <new>
 #include <utility>
 
-#include "image.h"
 #include "page_file.h"
 
 namespace vfs {
@@ -181,9 +180,6 @@ bool Database::HasReaders() const {
 bool Database::IsLogUnread() const {
   for (int i = wal::kFirstReadLock; i < wal::kLocks; i++) {
     if (shared_[i] != 0) return false;
-  }
-  for (const Image* image : open_images_) {
-    if (image->pages_ > spec_.pages) return false;
   }
   return worker_commits_ == 0;
 }

@@ -185,7 +185,7 @@ class Database {
   // A database that has shrunk, transactions that are dropped and an Image that is closed leave images that nobody looks at: frees
   // at most so many of them, says how many are left.
   size_t FreeUnused(size_t images_max);
-  bool Trim(size_t images_max);       // PageStore::Trim
+  bool Trim(size_t images_max, size_t images_kept);  // PageStore::Trim
   bool Checkpoint();                  // all of it; false: readers or speculative transactions in the way
   bool is_deleted() const;            // the committed view is what PRAGMA delete_database leaves (raft-wire §5.2)
   // The version of the schema in the page 1 that was written last, committed or not; 0 before any. Only a hint. Any thread.
@@ -255,10 +255,12 @@ class Database {
   void CountUnpublished();  // in Options::unpublished_bytes
   TooBig WhyNotWrite(uint64_t frames) const;  // so many in the open transaction
   bool HasReaders() const;
-  // The log may begin again: nobody looks into it, and no image has pages behind the end of the database.
+  // The log may begin again: nobody looks into it.
   bool IsLogUnread() const;
   // Frame `frame` is about to replace `before` as the image of a main page. True: an open image has it now.
   bool KeepForImages(uint32_t page_number, PageRef before, uint32_t frame);
+  // Main pages behind the end of the database go: to the open images that have yet to read them, else to FreeUnused.
+  void CutMainPages();
   void LetGo(KeptPages* kept, uint32_t page_number);
   uint32_t Backfillable() const;         // the log up to here is older than what any reader may look for in the main pages
   void PageOut(uint32_t frames_max);

@@ -37,6 +37,15 @@ bool Database::KeepForImages(uint32_t page_number, PageRef before, uint32_t fram
   return is_kept;
 }
 
+void Database::CutMainPages() {
+  for (uint32_t number = main_pages_; number > spec_.pages && !open_images_.empty(); number--) {
+    const PageRef ref = main_.Get(number);
+    if (ref != kNoPage && KeepForImages(number, ref, UINT32_MAX)) main_.Set(number, kNoPage);
+  }
+  main_.CutAbove(spec_.pages, &unused_);
+  main_pages_ = spec_.pages;
+}
+
 void Database::LetGo(KeptPages* kept, uint32_t page_number) {
   const PageRef ref = kept->table.Get(page_number);
   if (ref == kNoPage) return;
@@ -137,9 +146,9 @@ size_t Database::FreeUnused(size_t images_max) {
   return left;
 }
 
-bool Database::Trim(size_t images_max) {
+bool Database::Trim(size_t images_max, size_t images_kept) {
   const WorkerGuard guard(mutex_);
-  return store_->Trim(images_max);
+  return store_->Trim(images_max, images_kept);
 }
 
 Progress Database::CheckpointPart(uint32_t frames_max) {
@@ -170,8 +179,7 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   sweep_ = {};
   frames_.clear();
   if (frames_.capacity() > 16 * wal::kRegionFrames) frames_.shrink_to_fit();
-  main_.CutAbove(spec_.pages, &unused_);
-  main_pages_ = spec_.pages;
+  CutMainPages();
   IndexHeader header = spec_;
   header.max_frame = 0;
   header.change++;

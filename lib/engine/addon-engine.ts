@@ -140,7 +140,7 @@ export interface NativeDatabase {
   /** How many images are left that nobody looks at. */
   freeUnused(imagesMax: number): number
   /** The memory of about so many freed images goes back to the system. False: there were none. */
-  trim(imagesMax: number): boolean
+  trim(imagesMax: number, imagesKept: number): boolean
   openImage(): NativeImage
   restore(byteLength: number): NativeRestore
   finishRestore(restore: NativeRestore): string | undefined

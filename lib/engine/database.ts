@@ -81,6 +81,8 @@ export const checkpointPartFrames = 4096
 export const framesPerCheckpointPart = checkpointPartFrames / 4
 /** Given back to the system in one turn of the loop: each may be a call of its own. */
 const trimPartImages = 256
+/** So many freed ones a database keeps for its next transactions while it is written, which may be once a second for years. */
+const freedImagesMax = 8192
 /** A database that has lost so many pages does not wait for `checkpointFrames`: after a VACUUM they may never come. */
 const shrunkPagesMin = 1024
 
@@ -569,16 +571,16 @@ export class Database {
 
   /**
    * If nothing was committed since the last call: the checkpoint that the next writer would bring, until which each changed page is in
-   * memory twice; then freed pages go back to the system. A part in a turn of the loop, until something is committed.
+   * memory twice; then freed pages go back to the system. Else only those beyond `freedImagesMax` do. A part in a turn of the loop.
    */
   async tidyIfAtRest(checkpointFrames: number): Promise<void> {
     const hasRested = this.#isAtRest
     this.#isAtRest = true
-    if (!hasRested) return
-    let isDue = this.walFrames >= checkpointFrames || this.#hasShrunk()
-    while (this.#isAtRest) {
-      if (isDue) isDue = this.checkpoint() === 'more'
-      else if (!this.#native.trim(trimPartImages)) return
+    let isDue = hasRested && (this.walFrames >= checkpointFrames || this.#hasShrunk())
+    for (;;) {
+      const rests = hasRested && this.#isAtRest
+      if (isDue && rests) isDue = this.checkpoint() === 'more'
+      else if (!this.#native.trim(trimPartImages, rests ? 0 : freedImagesMax)) return
       await new Promise(setImmediate)
     }
   }
@@ -631,7 +633,7 @@ export class Database {
   }
 }
 
-/** The committed view of one instant. What is replaced before it was read is kept for it; only the log of a database that has shrunk waits. */
+/** The committed view of one instant. What is replaced or cut off before it was read is kept for it. */
 export class DatabaseImage {
   readonly #name: string
   readonly #native: NativeImage

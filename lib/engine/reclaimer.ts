@@ -6,7 +6,7 @@
  * requests none comes. Where the process is the node's alone (`dqlite serve`) they are collected before they are so many.
  *
  * The allocator keeps what large transactions, scans and VACUUM have freed, up to a sixth of the process; giving it back takes
- * milliseconds in which the allocator is locked, so it waits for a moment without writes.
+ * milliseconds in which the allocator is locked, so it waits for a moment with next to no writes.
  */
 
 /** So much has passed through when the young buffers are collected: with 64 writers several times a second. */
@@ -22,8 +22,9 @@ const largeBytesMin = 4 * 1024 * 1024
 const markingMs = 100
 /** Less has left nothing worth looking for. */
 const movedBytesMin = 16 * 1024 * 1024
-/** Quiet is a time of this length without a write. */
+/** Quiet is a time of this length with less than so much: a daemon may write a row every second for years. */
 const quietMs = 1000
+const quietBytes = 64 * 1024
 
 let collector: NodeJS.GCFunction | undefined
 
@@ -79,7 +80,7 @@ export class Reclaimer {
 
   readonly #look = (): void => {
     this.#timer = undefined
-    const isQuiet = this.#moved === this.#movedAtLook
+    const isQuiet = this.#moved - this.#movedAtLook < quietBytes
     if (isQuiet && (this.#hasCollected || collector === undefined)) {
       this.#moved = 0
       this.#hasCollected = false

@@ -66,17 +66,21 @@ test('a database that has shrunk gives its pages back without waiting for more f
   exec(connection, `CREATE TABLE t(v); INSERT INTO t SELECT zeroblob(3500) FROM (${rows(2000)})`)
   replicate(leader, follower)
   t.deepEqual([leader.checkpoint(), follower.checkpoint()], ['done', 'done'])
-  const image = follower.openImage()
+  const image = leader.openImage()
+  const reader = follower.connect()
+  exec(reader, 'BEGIN')
+  query(reader, 'SELECT 1 FROM t LIMIT 1')
   const livePages = async (): Promise<number[]> => {
     for (let turn = 0; turn < 10; turn++) await new Promise(setImmediate)
     return [leader.livePages, follower.livePages]
   }
   exec(connection, 'DELETE FROM t; VACUUM')
   replicate(leader, follower)
-  const [ofLeader, ofFollower] = await livePages()
-  t.is(ofLeader, 2)
-  t.true(ofFollower! > 2000, 'the image looks at them')
+  for (const pages of await livePages()) t.true(pages > 2000, 'the image and the reader look at them')
+  t.is(leader.walFrames, 0, 'an image is not in the way')
   image.close()
+  t.is((await livePages())[0], 2)
+  exec(reader, 'COMMIT')
   exec(connection, 'INSERT INTO t VALUES(1)')
   replicate(leader, follower)
   t.deepEqual(await livePages(), [3, 2])
@@ -101,13 +105,35 @@ test('only a database at rest is tidied, also one that has shrunk beside a reade
   t.deepEqual(await haveFrames(1), [true, true])
   t.deepEqual(await haveFrames(1_000_000), [true, true])
   t.deepEqual(await haveFrames(1), [false, false])
-  const image = follower.openImage()
+  const reader = follower.connect()
+  exec(reader, 'BEGIN')
+  query(reader, 'SELECT 1 FROM t LIMIT 1')
   write('DELETE FROM t; VACUUM')
   await haveFrames(1_000_000)
   t.true((await haveFrames(1_000_000))[1])
-  image.close()
+  exec(reader, 'COMMIT')
   t.deepEqual(await haveFrames(1_000_000), [false, false])
   t.true(imageOf(leader).equals(imageOf(follower)))
+})
+
+test('one that never rests gives back what is freed beyond 32 MiB', async (t) => {
+  const { leader, follower, close } = nodes()
+  t.teardown(close)
+  const connection = leader.connect()
+  /** It gives back a part in each turn. */
+  const trimsAfter = async (sql: string): Promise<boolean> => {
+    exec(connection, sql)
+    replicate(leader, follower)
+    while (leader.checkpoint() === 'more');
+    let hasTurned = false
+    setImmediate(() => (hasTurned = true))
+    await leader.tidyIfAtRest(1000)
+    return hasTurned
+  }
+  await trimsAfter(`CREATE TABLE t AS SELECT 2 AS n, zeroblob(3500) FROM (${rows(20_000)})`)
+  t.false(await trimsAfter('UPDATE t SET n = 3 WHERE rowid % 4 = 1'))
+  t.true(await trimsAfter('UPDATE t SET n = 4 WHERE rowid % 20'))
+  t.false(await trimsAfter('UPDATE t SET n = 5 WHERE rowid = 1'))
 })
 
 test('what a database leaves that has shrunk is freed a part in a turn of the loop', async (t) => {

@@ -19,7 +19,7 @@ function takeTime(t: ExecutionContext, clock = { nowMs: 0 }): (() => void)[] {
   return timers
 }
 
-test.serial('memory is given back once, after much was moved and when nothing moves any more', (t) => {
+test.serial('memory is given back once, after much was moved and when next to nothing moves any more', (t) => {
   const timers = takeTime(t)
   globalThis.gc = (() => t.fail("an application's collector is its own")) as never
   let trims = 0
@@ -28,13 +28,14 @@ test.serial('memory is given back once, after much was moved and when nothing mo
   t.is(timers.length, 0)
   reclaimer.moved(5 * MiB)
   t.is(timers.length, 1)
-  // Never a second without a write.
+  // Never a quiet second.
   for (let second = 0; second < 3; second++) {
-    reclaimer.moved(1)
+    reclaimer.moved(MiB / 16)
     t.is(timers.length, 1)
     timers.pop()!()
     t.is(trims, 0)
   }
+  reclaimer.moved(MiB / 16 - 1)
   timers.pop()!()
   t.is(trims, 1)
   reclaimer.moved(MiB)
@@ -56,7 +57,7 @@ test.serial(
     timers.pop()!()
     t.deepEqual(did, ['minor'])
     // Buffers that came after the collection need another one.
-    reclaimer.moved(1)
+    reclaimer.moved(MiB / 16)
     timers.pop()!()
     t.deepEqual(did, ['minor'])
     timers.pop()!()
