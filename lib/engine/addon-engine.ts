@@ -139,7 +139,7 @@ export interface NativeDatabase {
   checkpoint(framesMax: number): number
   /** How many images are left that nobody looks at. */
   freeUnused(imagesMax: number): number
-  /** The memory of about so many freed images goes back to the system. False: there were none. */
+  /** The memory of about so many freed images goes back to the system. False: there were no more than `imagesKept`. */
   trim(imagesMax: number, imagesKept: number): boolean
   openImage(): NativeImage
   restore(byteLength: number): NativeRestore

@@ -451,7 +451,8 @@ export class DatabaseHandle {
 
   /** The lane says: not in time, or not any more. Nothing has happened. */
   refuseTurn(failure: Failure): void {
-    if (this.#gate.isEntangled) {
+    // What it has only seen goes with its connection, when all are closed.
+    if (this.#executor.isStopping ? this.#gate.hasAppended : this.#gate.isEntangled) {
       // The refusal of a later statement must not overtake the commit of what the earlier ones have written or seen.
       this.#life.move('running')
       return this.#failure(failure)

@@ -36,8 +36,8 @@ export class ViewKeeper {
   wouldGoBack({ needsWriteTurn, isTransaction }: Statement): boolean {
     const { lane, connection } = this.#handle
     if (needsWriteTurn || isTransaction || !this.#gate.isAhead) return false
-    // While a worker may commit, the addon gives that view to a transaction that has none.
-    return !connection.inTransaction || (!connection.isReading && lane.holder?.working !== undefined)
+    // While another may commit on a worker, also between two batches of its rows, the addon gives that view to a transaction that has none.
+    return !connection.inTransaction || (!connection.isReading && lane.holder !== undefined)
   }
 
   /** A transaction that begins with it would get the committed view, and no reservation. */

@@ -126,6 +126,37 @@ test('a transaction sees what its text has written before it, also beside a work
   t.is(await exec(one, 'SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM a WHERE x = 2)'), 'ok')
 })
 
+test('or beside one whose rows wait for that very commit', async (t) => {
+  const { replicator, one, two } = await start(t)
+  replicator.auto = false
+  const [long, large] = ['x'.repeat(40_000), 'x'.repeat(100_000)]
+  // It is kept at its compiler until the other one is between two batches.
+  const prepareOnWorker = one.connection.prepareOnWorker.bind(one.connection)
+  one.connection.prepareOnWorker = async (...given) => {
+    await until(() => replicator.holds === 1)
+    return prepareOnWorker(...given)
+  }
+  const text = send(
+    one,
+    `INSERT INTO a VALUES(2); BEGIN; SELECT '${long}' WHERE NOT EXISTS (SELECT 1 FROM a WHERE x = 2)`,
+  )
+  send(two, `INSERT INTO a VALUES('${large}1'), ('${large}2'), ('${large}3') RETURNING x`, 'querySql')
+  await until(() => replicator.holds === 2)
+  replicator.commit()
+  t.is(await text.ended(), 'ok')
+})
+
+test('a text that has only seen what is in flight is told that nothing has happened when leadership is lost', async (t) => {
+  const { replicator, one, two, three } = await start(t)
+  replicator.auto = false
+  send(three, 'INSERT INTO a VALUES(2)')
+  const text = send(one, `DELETE FROM a WHERE x = 9; INSERT INTO a VALUES('${'x'.repeat(40_000)}')`)
+  send(two, 'BEGIN IMMEDIATE')
+  await until(() => one.lane.writersQueued === 1)
+  await replicator.loseLeadership()
+  t.is(await text.ended(), notLeader)
+})
+
 for (const how of ['refused', 'interrupted'])
   test(`a text that has copied rows in flight is not ${how} before they are committed`, async (t) => {
     const { replicator, one, two, three } = await start(t)
