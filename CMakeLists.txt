@@ -111,6 +111,7 @@ add_library(core OBJECT
   native/crc32.cc
   native/log_writer.cc
   native/snapshot_frame.cc
+  native/tls_screen.cc
   ${LZ4_SOURCES})
 target_include_directories(core PUBLIC native ${VENDOR} ${VENDOR}/lz4)
 target_compile_definitions(core PUBLIC ${SQLITE_API_OPTIONS})

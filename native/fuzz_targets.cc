@@ -1,4 +1,4 @@
-// The targets of native_fuzz: parameters, requests, FRAMES commands, restored images, snapshot frames, and SQL against plain SQLite.
+// The targets of native_fuzz: parameters, requests, FRAMES commands, restored images, snapshot frames, messages of TLS, and SQL against plain SQLite.
 #include <algorithm>
 #include <array>
 #include <cstdio>
@@ -14,6 +14,7 @@
 #include "snapshot_frame.h"
 #include "test_engine_support.h"
 #include "test_vfs_support.h"
+#include "tls_screen.h"
 
 using engine::Outcome;
 
@@ -29,6 +30,25 @@ std::string Captured(const char* sql) {
   if (sql == nullptr) return create;
   CHECK(Exec(*connection, sql).empty());
   return node.Take();
+}
+
+// ------------------------------------------------------------------------------------------------- TLS
+
+// 0 bit 0: TLS 1.3 · 1 a Certificate with one that has nothing but a key on a curve with a name
+std::vector<std::string> HandshakeSeeds() {
+  const auto der = [](char tag, const std::string& content) { return std::string{tag, static_cast<char>(content.size())} + content; };
+  const auto sized = [](const std::string& content) { return std::string{0, 0, static_cast<char>(content.size())} + content; };
+  const std::string none = der(0x30, ""), key = der(0x30, der(0x30, der(6, "ec") + der(6, "p")) + der(3, std::string("\0\4xy", 4)));
+  const std::string one = sized(der(0x30, der(0x30, der('\xa0', der(2, "\2")) + der(2, "\1") + none + none + none + none + key)));
+  const std::vector<std::string> seeds{std::string("\0\13", 2) + sized(sized(one)),
+                                       "\1\13" + sized('\0' + sized(one + std::string(2, '\0')))};
+  for (const std::string& seed : seeds)
+    CHECK(tls_screen::IsCheapToRead({reinterpret_cast<const uint8_t*>(seed.data()) + 1, seed.size() - 1}, seed[0] != 0));
+  return seeds;
+}
+
+void RunHandshake(const uint8_t* bytes, size_t size) {
+  if (size > 0) tls_screen::IsCheapToRead({bytes + 1, size - 1}, (bytes[0] & 1) != 0);
 }
 
 // ------------------------------------------------------------------------------------------------- parameters
@@ -655,6 +675,7 @@ const FuzzTarget request("native-request", 8192, RequestSeeds, RunRequest);
 const FuzzTarget apply("native-apply", 32768, ApplySeeds, RunApply);
 const FuzzTarget restored("native-restore", 16384, RestoreSeeds, RunRestore);
 const FuzzTarget frame("native-frame", 65536, FrameSeeds, RunFrame);
+const FuzzTarget handshake("native-handshake", 2048, HandshakeSeeds, RunHandshake);
 const FuzzTarget sql("native-sql", 1500, SqlSeeds, RunSql);
 
 }  // namespace

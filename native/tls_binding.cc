@@ -2,14 +2,18 @@
 //
 // Node tells OpenSSL to go on after each fault of a chain, and asks for the verdict at the end. So every signature and name
 // constraint of a chain that leads to no authority of ours is checked all the same: a second of the loop, if its maker wants.
+// Messages that are dear merely to read are spoilt before OpenSSL does (tls_screen.h).
 // Keeps nothing; a context belongs to Node, and is used on the thread of its loop.
 #include <napi.h>
 
+#include <algorithm>
+#include <span>
 #include <string>
 
 #include "bindings.h"
 #include "call.h"
 #include "host_symbols.h"
+#include "tls_screen.h"
 
 namespace {
 
@@ -17,6 +21,7 @@ namespace {
 struct SslContext;
 struct Verification;  // X509_STORE_CTX
 constexpr int kOpensslVersionString = 6, kSetMaxCertList = 51, kVerified = 0, kUnspecifiedFault = 1;
+constexpr int kHandshakeRecord = 22, kTls13 = 0x0304;
 
 struct Openssl {
   template <typename Function>
@@ -28,11 +33,13 @@ struct Openssl {
 
   using Verify = int(Verification*, void*);
   using OnCertificate = int(int, Verification*);
+  using OnMessage = void(int, int, int, const void*, size_t, void*, void*);
 
   bool is_whole = true;
   const char* (*version)(int) = Find<const char*(int)>("OpenSSL_version");
   long (*control)(SslContext*, int, long, void*) = Find<long(SslContext*, int, long, void*)>("SSL_CTX_ctrl");
   void (*verify_by)(SslContext*, Verify*, void*) = Find<void(SslContext*, Verify*, void*)>("SSL_CTX_set_cert_verify_callback");
+  void (*show_to)(SslContext*, OnMessage*) = Find<void(SslContext*, OnMessage*)>("SSL_CTX_set_msg_callback");
   void (*ask)(Verification*, OnCertificate*) = Find<void(Verification*, OnCertificate*)>("X509_STORE_CTX_set_verify_cb");
   int (*verify)(Verification*) = Find<int(Verification*)>("X509_verify_cert");
   int (*fault)(Verification*) = Find<int(Verification*)>("X509_STORE_CTX_get_error");
@@ -57,6 +64,14 @@ int VerifyToFirstFault(Verification* verification, void*) {
   return 1;
 }
 
+// Nothing else is called between the arrival of a message and its decoding, and this has no way to refuse. The bytes are those that
+// OpenSSL is about to read: zeros end the handshake with an alert.
+void Screen(int is_written, int version, int record_type, const void* bytes, size_t size, void*, void*) {
+  if (is_written != 0 || record_type != kHandshakeRecord || size <= tls_screen::kHeaderBytes) return;
+  const std::span message(static_cast<uint8_t*>(const_cast<void*>(bytes)), size);
+  if (!tls_screen::IsCheapToRead(message, version == kTls13)) std::ranges::fill(message.subspan(tls_screen::kHeaderBytes), 0);
+}
+
 // limitVerification(secureContext, chainBytesMax, opensslVersion): nothing, where the host does not let us
 napi_value LimitVerification(const Call& call) {
   const Openssl& openssl = HostOpenssl();
@@ -65,6 +80,7 @@ napi_value LimitVerification(const Call& call) {
   SslContext* const context = openssl.context_of(openssl.current_context(CurrentIsolate()), call.Value(0));
   if (context == nullptr) return nullptr;
   openssl.verify_by(context, VerifyToFirstFault, nullptr);
+  openssl.show_to(context, Screen);
   openssl.control(context, kSetMaxCertList, static_cast<long>(call.Size(1)), nullptr);
   return nullptr;
 }

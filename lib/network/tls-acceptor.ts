@@ -16,12 +16,19 @@ const lanesMax = 64
 const beginsPerTurnMax = 4
 /** While others wait, a handshake that has not come to an end by then gives way. */
 const patienceMs = 1000
-/** Who shows more fails the handshake. Four certificates of ML-DSA-87 fit; OpenSSL would take 100 KiB, and 30 ms to read them. */
+/** Who shows more fails the handshake. Four certificates of ML-DSA-87 fit; OpenSSL would take 100 KiB. */
 const chainBytesMax = 32 * 1024
 
 /** native/tls_binding.cc */
 const { limitVerification } = addon as {
   readonly limitVerification: (context: unknown, chainBytesMax: number, opensslVersion: string) => void
+}
+
+/** What OpenSSL says of the addon's doing. */
+const beyondLimits: Readonly<Record<string, string>> = {
+  ERR_SSL_EXCESSIVE_MESSAGE_SIZE: `its certificates have more than ${chainBytesMax} bytes, or another message is too long`,
+  ERR_SSL_LENGTH_MISMATCH:
+    'a message is malformed, or a key in its certificates is compressed or of a curve without a name (`openssl ec -conv_form uncompressed -param_enc named_curve`)',
 }
 
 export interface Accepting {
@@ -135,9 +142,7 @@ class Lane {
     limitVerification(context, chainBytesMax, process.versions.openssl)
     this.#server.on('secureConnection', (socket) => this.#end(socket))
     this.#server.on('tlsClientError', (error: NodeJS.ErrnoException) => {
-      if (error.code === 'ERR_SSL_EXCESSIVE_MESSAGE_SIZE')
-        this.#end(undefined, `its certificates have more than ${chainBytesMax} bytes, or another message is too long`)
-      else if (error.code !== 'ECONNRESET') this.#end(undefined, explain(error))
+      if (error.code !== 'ECONNRESET') this.#end(undefined, beyondLimits[error.code ?? ''] ?? explain(error))
       else this.#end(undefined, this.#pace === 'quick' ? undefined : 'it took too long')
     })
   }

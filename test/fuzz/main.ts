@@ -18,6 +18,7 @@ const nativeTargets = [
   'native-apply',
   'native-restore',
   'native-frame',
+  'native-handshake',
   'native-sql',
 ]
 const names = [...targets.map(({ name }) => name), ...nativeTargets]

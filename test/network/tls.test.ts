@@ -1,5 +1,6 @@
 // TLS at the door: who is let in, who is told why not, and what a handshake that never ends costs.
 import test, { type ExecutionContext } from 'ava'
+import { ECDH, generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
 import net from 'node:net'
 import { mock } from 'node:test'
@@ -538,6 +539,57 @@ test('certificates of 31 KiB are taken, those of 32 are not looked at', async (t
   connectTls(t, heard.listener.address, largeOf(authority, 32 * 1024)).write(hello)
   await until(() => heard.warnings.length + heard.sockets.length > 1, 'a verdict')
   t.regex(heard.warnings.join(), /handshake failed: its certificates have more than 32768 bytes/)
+})
+
+const spki = { type: 'spki', format: 'der' } as const
+function compressedKey(): Buffer {
+  const point = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey.export(spki).subarray(-65)
+  const head = '3039301306072a8648ce3d020106082a8648ce3d030107032200'
+  return Buffer.from(head + (ECDH.convertKey(point, 'prime256v1', undefined, 'hex', 'compressed') as string), 'hex')
+}
+const keys: readonly (readonly [string, boolean, () => Uint8Array])[] = [
+  ['a compressed point', false, compressedKey],
+  [
+    'a curve without a name',
+    false,
+    () => generateKeyPairSync('ec', { namedCurve: 'P-256', paramEncoding: 'explicit' }).publicKey.export(spki),
+  ],
+  ['P-521', true, () => generateKeyPairSync('ec', { namedCurve: 'P-521' }).publicKey.export(spki)],
+  ['RSA', true, () => generateKeyPairSync('rsa', { modulusLength: 2048 }).publicKey.export(spki)],
+  [
+    'RSA-PSS',
+    true,
+    () => generateKeyPairSync('rsa-pss', { modulusLength: 2048, hashAlgorithm: 'sha256' }).publicKey.export(spki),
+  ],
+  ['Ed25519', true, () => generateKeyPairSync('ed25519').publicKey.export(spki)],
+  ['ML-DSA', true, () => generateKeyPairSync('ml-dsa-87').publicKey.export(spki)],
+]
+for (const [what, isRead, keyOf] of keys)
+  test(`a chain with a key of ${what} is ${isRead ? 'read' : 'not read: that could take seconds'}`, async (t) => {
+    const { cert, key } = member
+    const more = new Authority('tests only: shown', undefined, { shownKey: keyOf() }).cert
+    for (const maxVersion of ['TLSv1.2', 'TLSv1.3'] as const) {
+      const heard = await listen(t)
+      connectTls(t, heard.listener.address, { cert: cert + more, key, maxVersion }).write(hello)
+      await until(() => heard.warnings.length + heard.sockets.length > 0, 'a verdict')
+      t.regex(
+        heard.warnings.join(),
+        isRead ? /^$/ : /a key in its certificates is compressed or of a curve without a name/,
+      )
+    }
+  })
+
+test('nor is a greeting of more than 16 KiB', async (t) => {
+  for (const [count, served] of [
+    [50, 1],
+    [70, 0],
+  ] as const) {
+    const heard = await listen(t)
+    const ALPNProtocols = Array.from({ length: count }, (_, i) => String(i).padEnd(250, 'x'))
+    connectTls(t, heard.listener.address, { ...member, ALPNProtocols }).write(hello)
+    await until(() => heard.warnings.length + heard.sockets.length > 0, 'a verdict')
+    t.is(heard.sockets.length, served)
+  }
 })
 
 test('who is refused is not waited for, if what he has shown takes much memory', async (t) => {

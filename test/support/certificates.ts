@@ -24,6 +24,8 @@ export interface CertificateOptions {
   readonly mayIssue?: boolean
   /** Of an authority: its key is RSA of so many bits. Default: P-256. */
   readonly rsaBits?: number
+  /** Of an authority, for certificates that are only shown: this stands in for its key (SubjectPublicKeyInfo). */
+  readonly shownKey?: Uint8Array
   /** Of the signature. Default: sha256. */
   readonly digest?: 'sha1' | 'sha256'
   /** Further critical extensions: id and value, DER in hex. */
@@ -102,7 +104,7 @@ function certificate(
     nameOf(by.commonName),
     sequence(time(notBefore), time(notAfter)),
     nameOf(of.commonName),
-    of.publicKey.export({ type: 'spki', format: 'der' }),
+    options.shownKey ?? of.publicKey.export({ type: 'spki', format: 'der' }),
     der(0xa3, sequence(...extensions)),
   )
   return pem('CERTIFICATE', sequence(body, algorithm, bits(sign(digest, body, by.privateKey))))
