@@ -44,8 +44,11 @@ function closed(sql: string): string {
   return sql
 }
 
-/** `hasName`: for who knows the schema. It has this table, or this column of it. */
-export function withoutValues(sql: string, hasName: (table: string, column?: string) => boolean = () => false): string {
+/** The schema has this table, or this column of it. */
+export type HasName = (table: string, column?: string) => boolean
+
+/** `hasName`: for who knows the schema. */
+export function withoutValues(sql: string, hasName: HasName = () => false): string {
   const isCut = sql.length > charactersMax
   const text = (isCut ? sql.slice(0, charactersMax) : sql)
     .replace(parts, (part) => {
@@ -61,7 +64,7 @@ export function withoutValues(sql: string, hasName: (table: string, column?: str
 /** Each quoted word is looked for in each table of a statement; columns of those beyond count as values. */
 const tablesMax = 8
 
-function onlyNames(text: string, hasName: (table: string, column?: string) => boolean): string {
+function onlyNames(text: string, hasName: HasName): string {
   const names = new Set<string>()
   for (const { 0: part, index } of text.matchAll(quoted)) {
     const before = text.slice(Math.max(0, index - wordsLength), index)

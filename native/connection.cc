@@ -518,7 +518,9 @@ bool Connection::Compile(const char* sql, size_t bytes, bool terminated, bool ha
     return true;
   }
   if (rc != SQLITE_OK && !FailIfRefused(charge)) SetError(rc);
-  if (compiled_ != nullptr) compiled_bytes_ = static_cast<size_t>(rest - sql);
+  if (compiled_ == nullptr) return true;
+  compiled_bytes_ = static_cast<size_t>(rest - sql);
+  if (IsVacuum(sqlite3_sql(compiled_))) prepared_kind_ |= kVacuum;  // here, for megabytes of comments may stand before it
   return true;
 }
 
@@ -528,7 +530,6 @@ std::unique_ptr<Statement> Connection::TakeCompiled(size_t* tail) {
   sqlite3_stmt* const handle = std::exchange(compiled_, nullptr);
   if (handle == nullptr) return nullptr;
   uint32_t kind = prepared_kind_;
-  if (IsVacuum(sqlite3_sql(handle))) kind |= kVacuum;
   // EXPLAIN runs nothing, and so not the look at the schema's version either.
   if (sqlite3_stmt_isexplain(handle) != 0) kind = (kind & ~kDeletesDatabase) | kGoesStale;
   // It has found nothing to do, as REINDEX without indexes, and would not notice that there is something now.
@@ -557,8 +558,9 @@ bool Connection::HasWrittenMuch() const {
 
 std::optional<bool> Connection::HasName(const std::string& table, const std::string& column) const {
   assert(!busy_ && db_ != nullptr);
-  // To read it a writer may have to spill a page. If that is refused its transaction is gone, and its client would not be told.
-  if ((has_large_schema_ || is_writing()) && dqlite_has_schema(db_) == 0) return std::nullopt;
+  // One that does not load would be read for each name. And a writer may have to spill a page for it: if that is refused its
+  // transaction is gone, and its client would not be told.
+  if (dqlite_has_schema(db_) == 0) return std::nullopt;
   return sqlite3_table_column_metadata(db_, "main", table.c_str(), column.empty() ? nullptr : column.c_str(), nullptr,
                                        nullptr, nullptr, nullptr, nullptr) == SQLITE_OK;
 }

@@ -136,7 +136,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Some extensions take the limit of a value's length for an error of their own: it is not lowered on the loop then.
   void set_has_extensions() { has_extensions_ = true; }
   // Has the schema, as this connection knows it, a table with this column? Without a column: such a table? Not while busy.
-  // Nothing: it would have to read a large one, or as a writer.
+  // Nothing: it has not read one.
   std::optional<bool> HasName(const std::string& table, const std::string& column) const;
   // Settings, temporary tables and the like, which only its own statements see. Not while busy.
   bool has_own_state() const;

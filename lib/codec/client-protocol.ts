@@ -497,6 +497,9 @@ const requests = {
 
 const requestByCode: readonly ([RequestType, RequestLayout] | undefined)[] = byCode(requests)
 
+/** A longer one without SQL is malformed: its texts would be decoded before anybody looks at their length, 100 MB in a second. */
+const plainRequestBytesMax = 1024 * 1024
+
 function byCode<K extends string, L extends Layout>(table: Record<K, L>): ([K, L] | undefined)[] {
   const result: ([K, L] | undefined)[] = []
   for (const [type, layout] of Object.entries(table) as [K, L][]) result[layout.code] = [type, layout]
@@ -533,6 +536,8 @@ export function decodeRequest(message: RawMessage): Request {
   if (message.schema > layout.schemaMax && type !== 'connect')
     throw new DqliteError(layout.isSql ? 'SQLITE_ERROR' : 'PARSE', unrecognizedSchemaText)
   if (layout.read !== undefined) return layout.read(new ByteReader(message.body), message.schema as Schema)
+  if (!layout.isSql && type !== 'batch' && message.body.length > plainRequestBytesMax)
+    throw malformed(`a request of ${message.body.length} bytes without SQL`)
   const value: Record<string, unknown> = layout.isSql ? { type, schema: message.schema } : { type }
   readFields(layout.fields, new ByteReader(message.body), message.schema, value)
   return value as unknown as Request

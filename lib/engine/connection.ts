@@ -305,7 +305,7 @@ export class Connection {
     this.#native.serveOurClient()
   }
 
-  /** The schema has this table, or this column of it. `undefined`: it is not read yet, and is large or this one writes. */
+  /** The schema has this table, or this column of it. `undefined`: this connection has not read it. */
   hasName(table: string, column = ''): boolean | undefined {
     this.assertIdle()
     return this.#native.hasName(table, column)

@@ -363,13 +363,15 @@ export class Database {
     return connection
   }
 
-  /** It has this table, or this column of it, as an idle connection knows the schema; false if there is none to ask. */
-  hasName(table: string, column?: string): boolean {
-    for (const connection of this.#connections) {
-      const has = connection.isBusy || connection.isClosed ? undefined : connection.hasName(table, column)
-      if (has !== undefined) return has
-    }
-    return false
+  /**
+   * Says whether it has this table, or this column of it, as an idle connection knows the schema; false if there is none to ask.
+   * For use at once: one is chosen for all questions, as there may be thousands of each.
+   */
+  names(): (table: string, column?: string) => boolean {
+    const asked = this.#connections
+      .values()
+      .find((each) => !each.isBusy && !each.isClosed && each.hasName('sqlite_master') !== undefined)
+    return (table, column) => asked?.hasName(table, column) ?? false
   }
 
   get connections(): number {

@@ -141,8 +141,8 @@ export class Node {
     const startedMs = performance.now()
     const { id, address } = checked
     const { logger, onWarning, onFailure, onEvent } = options
-    const hasName: ReporterOptions['hasName'] = (database, ...name) => engine.find(database)?.hasName(...name) ?? false
-    const reporter = new Reporter({ id, address, logger, onWarning, onFailure, onEvent, hasName })
+    const namesOf: ReporterOptions['namesOf'] = (database) => engine.find(database)?.names()
+    const reporter = new Reporter({ id, address, logger, onWarning, onFailure, onEvent, namesOf })
     const warn = reporter.warning
     const seams = options.seams ?? {}
     const engine = Engine.create({

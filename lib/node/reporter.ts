@@ -7,7 +7,7 @@ import { nodeChannels, type NodeMessages, type NodeName, type SlowStatement } fr
 import type { DqliteError } from '../errors.js'
 import { asLine, Log, type Logger } from '../logger.js'
 import type { ServerId } from '../raft/types.js'
-import { errorWithoutValues, withoutValues } from '../redact.js'
+import { errorWithoutValues, withoutValues, type HasName } from '../redact.js'
 import type { NodeEvent } from './raft-report.js'
 
 export interface ReporterOptions {
@@ -17,8 +17,8 @@ export interface ReporterOptions {
   readonly onWarning: ((text: string) => void) | undefined
   readonly onFailure: ((error: DqliteError) => void) | undefined
   readonly onEvent: ((event: NodeEvent) => void) | undefined
-  /** A database has this table, or this column of it. */
-  readonly hasName: (database: string, table: string, column?: string) => boolean
+  /** Undefined: there is no such database. */
+  readonly namesOf: (database: string) => HasName | undefined
 }
 
 const nameOf = ({ id, address }: { readonly id: ServerId; readonly address: string }): NodeName => ({
@@ -106,7 +106,7 @@ export class Reporter {
 
   /** As it may be shown: of what is in double quotes only names stay, those of this database too. */
   withoutValues(sql: string, database: string | undefined): string {
-    return withoutValues(sql, (...name) => database !== undefined && this.#options.hasName(database, ...name))
+    return withoutValues(sql, database === undefined ? undefined : this.#options.namesOf(database))
   }
 
   readonly #onDetail = (message: unknown, name: string | symbol): void => {

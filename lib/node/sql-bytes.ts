@@ -12,6 +12,8 @@ const blanks: ReadonlySet<number> = new Set([0x09, newline, 0x0c, 0x0d, 0x20, se
 
 /** Blanks and comments behind a statement; more count as another statement. A request may have millions: seconds of the loop. */
 const tailPiecesMax = 32 * 1024
+/** The same: to find the end of a comment of asterisks takes 7 ms for so many. */
+const tailBytesMax = 1024 * 1024
 
 /** Behind the comment that begins here; `at`: none does. One without an end goes to the end of the text, if that is not at once. */
 function skipComment(sql: Uint8Array, at: number): number {
@@ -33,6 +35,7 @@ function behind(sql: Uint8Array, end: string, from: number): number {
  * A tail that does not even compile is one, too (client-protocol §7.4).
  */
 export function hasStatementAfter(sql: Uint8Array, tail: number): boolean {
+  if (sql.length - tail > tailBytesMax) return true
   for (let at = tail, pieces = 0; at < sql.length; pieces++) {
     const next = skipGap(sql, at)
     if (next === at || pieces === tailPiecesMax) return true
@@ -45,9 +48,10 @@ export function hasStatementAfter(sql: Uint8Array, tail: number): boolean {
  * Does the statement at `from` have more than so many bytes? Up to its first semicolon outside of quotes and comments: one
  * that makes a trigger may be longer.
  */
-export function isLongStatement(sql: Uint8Array, from: number, bytesMax: number): boolean {
+export function isLongStatement(text: Uint8Array, from: number, bytesMax: number): boolean {
   const limit = from + bytesMax
-  if (sql.length <= limit) return false
+  if (text.length <= limit) return false
+  const sql = text.subarray(0, limit) // no end is looked for beyond
   let at = from
   // SQLite goes through empty statements, and compiles the first that is not.
   for (let next; at < limit && (next = skipGap(sql, at)) > at;) at = next

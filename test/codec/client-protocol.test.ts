@@ -332,6 +332,17 @@ test('a text with NUL is refused where it would be cut silently', (t) => {
   )
 })
 
+test('a request without SQL may have a mebibyte', (t) => {
+  const decodes = (request: ClientRequest): Request => {
+    const bytes = encodeRequest(request)
+    return decodeRequest({ type: bytes[4]!, schema: 0, body: bytes.subarray(8) } as RawMessage)
+  }
+  const long = 'x'.repeat(1024 * 1024)
+  t.like(decodes({ type: 'open', name: 'a', flags: 0n, vfs: long.slice(17) }), { name: 'a' })
+  t.throws(() => decodes({ type: 'open', name: 'a', flags: 0n, vfs: long.slice(16) }), { code: 'MALFORMED' })
+  t.like(decodes({ type: 'prepare', schema: 0, databaseId: 0n, sql: long }), { type: 'prepare' })
+})
+
 test('requests read back as they were written', async (t) => {
   const u64 = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n })
   const u32 = fc.integer({ min: 0, max: 0xffff_ffff })

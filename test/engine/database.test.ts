@@ -534,3 +534,19 @@ test('a command carries the checksum of the database before it, as docs/formats.
   t.throws(() => follower.apply(command), { code: 'DATA_DIVERGED', message: /test\.db/ })
   await close()
 })
+
+test('names are asked of one connection that has read the schema, and none reads it for them', (t) => {
+  const { leader, close } = nodes()
+  t.teardown(close)
+  const fresh = leader.connect()
+  exec(fresh, 'PRAGMA writable_schema = RESET')
+  const asked = mock.method(fresh, 'hasName')
+  const writer = leader.connect()
+  exec(writer, 'CREATE TABLE t(a)')
+  const hasName = leader.names()
+  t.deepEqual([hasName('t'), hasName('t', 'a'), hasName('t', 'b'), hasName('u')], [true, true, false, false])
+  t.deepEqual(
+    asked.mock.calls.map(({ result }) => result),
+    [undefined],
+  )
+})

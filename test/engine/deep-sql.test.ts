@@ -165,22 +165,19 @@ test.serial('a statement that is too deep takes its transaction with it, as its 
   t.false(connection.inTransaction)
 })
 
-test.serial(
-  'statistics that would have to be computed are not read, so not for a name in the log either',
-  async (t) => {
-    const engine = Engine.create({ statementBudgetMs: 60_000 })
-    t.teardown(() => engine.close())
-    const database = engine.database('test')
-    const connection = database.connect()
-    const columns = `tbl, idx, c0${each(100, (i) => `, c${i + 1} AS (c${i}${tall})`)}, stat AS (c100)`
-    const text = `CREATE TABLE sqlite_stat1(${columns})`
-    exec(connection, 'CREATE TABLE t(x); ANALYZE; PRAGMA writable_schema = ON')
-    await execOnWorker(connection, `UPDATE sqlite_schema SET sql = '${text}' WHERE name = 'sqlite_stat1'`)
-    exec(connection, 'PRAGMA writable_schema = RESET')
-    t.true(database.hasName('t'))
-    t.is((await execOnWorker(connection, 'DROP TABLE sqlite_stat1')).kind, 'done')
-  },
-)
+test.serial('statistics that would have to be computed are not read', async (t) => {
+  const engine = Engine.create({ statementBudgetMs: 60_000 })
+  t.teardown(() => engine.close())
+  const database = engine.database('test')
+  const connection = database.connect()
+  const columns = `tbl, idx, c0${each(100, (i) => `, c${i + 1} AS (c${i}${tall})`)}, stat AS (c100)`
+  const text = `CREATE TABLE sqlite_stat1(${columns})`
+  exec(connection, 'CREATE TABLE t(x); ANALYZE; PRAGMA writable_schema = ON')
+  await execOnWorker(connection, `UPDATE sqlite_schema SET sql = '${text}' WHERE name = 'sqlite_stat1'`)
+  exec(connection, 'PRAGMA writable_schema = RESET')
+  exec(connection, 'DELETE FROM t')
+  t.is((await execOnWorker(connection, 'DROP TABLE sqlite_stat1')).kind, 'done')
+})
 
 test.serial('a client is told so, and the node goes on', async (t) => {
   const client = clientOf(t, await startNodes(t, 1))

@@ -4,7 +4,7 @@ import { Reporter } from '../../lib/node/reporter.js'
 
 test('callbacks run when the step that has news for them is over: what they throw is not thrown into it', async (t) => {
   const told: string[] = []
-  const options = { id: 1n, address: 'a:1', logger: undefined, onEvent: undefined, hasName: () => false }
+  const options = { id: 1n, address: 'a:1', logger: undefined, onEvent: undefined, namesOf: () => undefined }
   const onWarning = (text: string) => void told.push(text)
   const onFailure = ({ message }: DqliteError) => void told.push(message)
   const failure = new DqliteError('DISK_FAILED', 'a failure')
@@ -29,7 +29,7 @@ test('an address that a peer has chosen neither begins a line of the log nor ste
     onWarning: (text) => void told.push(text),
     onFailure: undefined,
     onEvent: undefined,
-    hasName: () => false,
+    namesOf: () => undefined,
   })
   const address = 'b:1\n\u001b[2J\rforged'
   reporter.warning(`${address} was refused`)

@@ -30,7 +30,8 @@ test('blanks and comments without number are not gone through, which would hold 
     t.false(hasStatementAfter(Buffer.from(piece.repeat(32_768)), 0), piece)
     t.true(hasStatementAfter(Buffer.from(piece.repeat(32_769)), 0), piece)
   }
-  t.false(hasStatementAfter(Buffer.from(`/*${' '.repeat(100_000)}*/`), 0))
+  t.false(hasStatementAfter(Buffer.from(`/*${' '.repeat(2 ** 20 - 4)}*/`), 0))
+  t.true(hasStatementAfter(Buffer.from(`/*${' '.repeat(2 ** 20 - 3)}*/`), 0))
 })
 
 test('semicolons before a statement do not end it: SQLite goes through them, and compiles what follows', (t) => {
