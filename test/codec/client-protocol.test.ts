@@ -335,7 +335,7 @@ test('a text with NUL is refused where it would be cut silently', (t) => {
 test('a request without SQL may have a mebibyte', (t) => {
   const decodes = (request: ClientRequest): Request => {
     const bytes = encodeRequest(request)
-    return decodeRequest({ type: bytes[4]!, schema: 0, body: bytes.subarray(8) } as RawMessage)
+    return decodeRequest({ type: bytes[4]!, schema: 0, body: bytes.subarray(8) })
   }
   const long = 'x'.repeat(1024 * 1024)
   t.like(decodes({ type: 'open', name: 'a', flags: 0n, vfs: long.slice(17) }), { name: 'a' })

@@ -545,7 +545,7 @@ const spki = { type: 'spki', format: 'der' } as const
 function compressedKey(): Buffer {
   const point = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey.export(spki).subarray(-65)
   const head = '3039301306072a8648ce3d020106082a8648ce3d030107032200'
-  return Buffer.from(head + (ECDH.convertKey(point, 'prime256v1', undefined, 'hex', 'compressed') as string), 'hex')
+  return Buffer.from(head + ECDH.convertKey(point, 'prime256v1', undefined, 'hex', 'compressed'), 'hex')
 }
 const keys: readonly (readonly [string, boolean, () => Uint8Array])[] = [
   ['a compressed point', false, compressedKey],
