@@ -300,7 +300,9 @@ class ThreadLogWriter final : public LogWriter {
       const LogWrite write = write_;
       has_write_ = false;
       lock.unlock();
-      const int64_t result = Write(write);
+      int64_t result;
+      do result = Write(write);
+      while (result == -EINTR);
       lock.lock();
       result_ = result;
       has_result_ = true;
@@ -318,8 +320,9 @@ class ThreadLogWriter final : public LogWriter {
       const ssize_t n = pwrite(write.fd, static_cast<const char*>(write.data) + done, write.bytes - done,
                                static_cast<off_t>(write.offset + done));
       if (n < 0 && errno == EINTR) continue;
-      if (n < 0 && done == 0) return -errno;
-      if (n <= 0) break;  // the caller goes on from a whole block, and meets the error there
+      // A direct write cannot go on from within a block: the caller does from a whole one.
+      if (n == 0 || (n < 0 && errno == EINVAL && done > 0)) break;
+      if (n < 0) return -errno;
       done += static_cast<size_t>(n);
     }
     // As with RWF_DSYNC, "no room" may come from the sync. Unlike other syncs this one may be tried again, with its write: nothing
@@ -454,7 +457,9 @@ int AdaptiveLogWriter::Submit(const LogWrite& write) {
 
 bool AdaptiveLogWriter::Reap(int64_t* result) {
   if (busy_ == nullptr || !busy_->Reap(result)) return false;
-  if (IsTransient(*result) && HasWayOut(*busy_)) {
+  // Only the thread goes on behind a short write, and so hears what is wrong.
+  const bool is_short = *result >= 0 && static_cast<size_t>(*result) < write_.bytes;
+  if ((is_short || IsTransient(*result)) && HasWayOut(*busy_)) {
     chosen_ = false;
     if (Thread()->Submit(write_) == 0) {
       busy_ = Thread();

@@ -6,10 +6,12 @@
 #include <poll.h>
 #include <sys/eventfd.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <csignal>
 #include <cstddef>
 #include <cstdlib>
 #include <cstring>
@@ -223,6 +225,22 @@ TEST(TheLogIsWrittenWhenNoFurtherThreadCanBeStarted) {
     CHECK(WriteAndWait(writer, scratch.event_fd, {scratch.fd, block.get(), 4096, 4096}) == 4096);
     CHECK(scratch.ByteAt(8191) == 9);
   }).join();
+}
+
+TEST(TheErrorBehindAShortWriteIsTold) {
+  Scratch scratch;
+  AlignedBytes blocks = Aligned(16384, 9);
+  AdaptiveLogWriter writer = Adaptive(scratch.event_fd);
+  CHECK(WriteAndWait(writer, scratch.event_fd, {scratch.fd, blocks.get(), 4096, 0}) == 4096);
+  rlimit before;
+  CHECK(getrlimit(RLIMIT_FSIZE, &before) == 0);
+  const rlimit half{8192, before.rlim_max};
+  const auto on_signal = std::signal(SIGXFSZ, SIG_IGN);
+  CHECK(setrlimit(RLIMIT_FSIZE, &half) == 0);
+  const int64_t result = WriteAndWait(writer, scratch.event_fd, {scratch.fd, blocks.get(), 16384, 0});
+  CHECK(setrlimit(RLIMIT_FSIZE, &before) == 0);
+  std::signal(SIGXFSZ, on_signal);
+  CHECK(result == -EFBIG);
 }
 
 TEST(ARefusedSubmissionGoesToTheThread) {

@@ -12,7 +12,7 @@ import type { DiskState } from '../codec/node-metrics.js'
 import { DqliteError, isAllocationFailure } from '../errors.js'
 import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
-import { isMissing } from '../storage/disk.js'
+import { isFull, isMissing } from '../storage/disk.js'
 import type { DiskCall } from '../storage/watched-disk.js'
 import { Standstill } from './standstill.js'
 
@@ -337,6 +337,7 @@ export function diskFailure(error: unknown, dir: string): DqliteError {
 function remedyFor(cause: unknown, dir: string): string {
   if ((cause as NodeJS.ErrnoException | undefined)?.code === 'EFBIG')
     return ': start it again where files may be larger (ulimit -f, LimitFSIZE)'
+  if (isFull(cause)) return `: make room in ${dir}, and start it again` // as an fsync has said it, it is not waited for
   if (isAllocationFailure(cause)) return '; its disk is not at fault: start it again with more memory'
   const first = isMissing(cause)
     ? `: files of ${dir} were removed or moved while it ran. If it was only renamed, start the node on it (not on a copy)`

@@ -23,8 +23,6 @@ import type { SnapshotDescription } from '../raft/types.js'
 import { crc32, storageAddon } from './addon-storage.js'
 import { newerFormat } from './advice.js'
 import {
-  type Disk,
-  type DiskFile,
   abandon,
   diskFailed,
   isFull,
@@ -32,8 +30,11 @@ import {
   readFully,
   readWhole,
   systemError,
+  tidy,
   writeAll,
   writeNew,
+  type Disk,
+  type DiskFile,
 } from './disk.js'
 import { Pace } from './pace.js'
 import type { Room } from './room.js'
@@ -266,7 +267,7 @@ export class DiskSnapshotStore implements SnapshotStore {
       const close = async (): Promise<void> => {
         if (!isOpen) return
         isOpen = false
-        await file.close()
+        await tidy(`close ${name}`, file.close(), this.#onWarning) // it was only read
         this.#doneReading(name)
       }
       return { description, contentBytes, content: decodeContent(file, name), close }

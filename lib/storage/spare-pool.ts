@@ -7,7 +7,17 @@
 import assert from 'node:assert/strict'
 import path from 'node:path'
 import { openSegmentName } from '../codec/data-directory.js'
-import { type Disk, type DiskFile, type AppendWriter, createAnew, isMissing, isNoRoom, tidy, writeAll } from './disk.js'
+import {
+  type Disk,
+  type DiskFile,
+  type AppendWriter,
+  createAnew,
+  diskFailed,
+  isMissing,
+  isNoRoom,
+  tidy,
+  writeAll,
+} from './disk.js'
 import type { Room } from './room.js'
 import type { UsedFiles } from './used-files.js'
 
@@ -119,7 +129,9 @@ export class SparePool {
           this.#room.declareFull('prepare a log segment')
           return
         }
-        // Whoever needs one is told; a spare for later is tried again when it is needed.
+        // Whoever needs one is told; a spare for later is made anew when it is needed.
+        if (this.#waiting.length === 0 && !this.#room.isClosed)
+          this.#onWarning(diskFailed('prepare a log segment', cause).message)
         for (const { reject } of this.#waiting.splice(0)) reject(cause)
         return
       }

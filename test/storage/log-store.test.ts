@@ -432,6 +432,23 @@ test('a segment that cannot be closed stops the log: a failed fsync is not tried
   await opened.close()
 })
 
+test('a segment for later that cannot be prepared is a warning, and is made anew', async (t) => {
+  let hasFailed = false
+  const disk = new FaultyDisk({
+    seed: 1,
+    fault: ({ kind, path: file }) => {
+      if (hasFailed || kind !== 'allocate' || !file.endsWith('open-2')) return undefined
+      hasFailed = true
+      return 'EIO'
+    },
+  })
+  const { promise: warned, resolve: onWarning } = Promise.withResolvers<string>()
+  const opened = await open(disk, { onWarning })
+  t.regex(await warned, /^cannot prepare a log segment: EIO/)
+  await opened.log.append(entriesBetween(1, 100, 1000))
+  await opened.close()
+})
+
 test('a log that fails while its next segment is being prepared leaves no file open', async (t) => {
   const disk = new FaultyDisk({ seed: 1 })
   const files = new Set<string>()

@@ -471,6 +471,11 @@ test('a limit on the size of files is not blamed on the disk', (t) => {
   t.regex(diskFailure(error, '/data').message, /EFBIG.*\(ulimit -f, LimitFSIZE\)$/)
 })
 
+test('nor is an fsync that finds no room', (t) => {
+  const error = diskFailed('sync /data', systemError(os.constants.errno.EDQUOT, 'fsync'))
+  t.regex(diskFailure(error, '/data').message, /make room in \/data, and start it again$/)
+})
+
 test.serial('a lock is taken also where no file has a name', async (t) => {
   const file = path.join(temporaryDirectory(t), 'lock')
   const { fstat } = fs

@@ -573,3 +573,14 @@ test('a disk that fails several times in a row during an installation is left wi
       await t.notThrowsAsync(async () => (await open(disk)).close(), `${failures} failures behind call ${first}`)
     }
 })
+
+test('a snapshot that was only read and cannot be closed is no failure', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  const content = snapshotContent(1, 1)
+  await opened.snapshots.take(at(7), content.byteLength, inChunks(content, 4096), noLog)
+  const openFile = disk.open.bind(disk)
+  disk.open = async (...given) =>
+    Object.assign(await openFile(...given), { close: () => Promise.reject(new Error('EIO')) })
+  await t.notThrowsAsync((await opened.snapshots.openNewest())!.close())
+  await opened.close()
+})
