@@ -74,7 +74,9 @@ async function tellStory(cluster: LocalCluster, clients: number, seconds: number
 
     // Acknowledgements that were under way when it died do not count: the new leader has to give one.
     const leaderAfter = await cluster.leader()
-    await workload.nextAcknowledgement({ signal: ending })
+    await workload.nextAcknowledgement({ signal: ending }).catch((error: unknown) => {
+      throw ending.aborted ? endedEarly() : error
+    })
     const pauseMs = workload.ledger.longestPauseMs(killedAtMs)
     say(`${clock()}${nameOf(leaderAfter)} leads; no write succeeded for ${count(Math.round(pauseMs))} ms`)
 
