@@ -43,8 +43,10 @@ TEST(NamesAreThoseOfTheSchema) {
   CHECK(Exec(*connection, "CREATE TABLE a (b)").empty());
   CHECK(connection->HasName("a", "") == true && connection->HasName("A", "B") == true);
   CHECK(connection->HasName("b", "") == false && connection->HasName("a", "a") == false && connection->HasName("", "") == false);
-  // SQLite forgets the schema, and reads it again.
+  // SQLite forgets the schema, and reads it again for the next statement: not for a name.
   for (const char* sql : {"BEGIN", "CREATE TABLE c (d)", "ROLLBACK"}) CHECK(Exec(*connection, sql).empty());
+  CHECK(!connection->HasName("a", "b").has_value());
+  CHECK(Exec(*connection, "DELETE FROM a").empty());
   CHECK(connection->HasName("a", "b") == true && connection->HasName("c", "d") == false);
   CHECK(!connection->is_reading());
 }

@@ -92,6 +92,7 @@ const addonTests = [
   'engine/*',
   'native/*',
   'network/direct-socket',
+  'network/tls',
   'node/asker',
   'node/direct-*',
   'node/follower-reads',
