@@ -138,7 +138,16 @@ struct VfsMethods {
     DatabaseOf(file)->UnlockAll(Cast(file));
     return SQLITE_OK;
   }
+  static uint32_t NewestFrameAtMost(sqlite3_file* file, uint32_t page_number) {
+    const Database* database = DatabaseOf(file);
+    const WorkerGuard guard(database->mutex_);
+    return database->NewestFrameAtMost(page_number);
+  }
 };
+
+extern "C" unsigned dqlite_newest_frame_at_most(sqlite3_file* file, unsigned page_number) {
+  return VfsMethods::NewestFrameAtMost(file, page_number);
+}
 
 namespace {
 

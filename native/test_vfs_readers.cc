@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <functional>
 #include <memory>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -29,12 +30,18 @@ class Interrupted {
       if (meanwhile) meanwhile(slot, flags);
       return real_.xShmLock(self, slot, count, flags);
     };
+    methods_.xShmMap = [](sqlite3_file* self, int region, int bytes, int extend, void volatile** out) {
+      mapped_regions.insert(region);
+      return real_.xShmMap(self, region, bytes, extend, out);
+    };
+    mapped_regions.clear();
     file->pMethods = &methods_;
   }
   ~Interrupted() { meanwhile = nullptr; }
 
   std::shared_ptr<engine::Connection> connection;
   static inline std::function<void(int slot, int flags)> meanwhile;  // no flags: a barrier
+  static inline std::set<int> mapped_regions;                        // of the wal-index: each when it is first looked into
 
  private:
   static inline sqlite3_io_methods real_, methods_;
@@ -153,6 +160,38 @@ TEST(AReaderThatMeetsAChangingHeaderKeepsNoWriterOut) {
   // An unknown name makes SQLite look whether the schema has changed.
   CHECK(Exec(*compiler.connection, "SELECT * FROM u") == "no such table: u");
   CHECK(writes > 4);
+}
+
+TEST(BehindALongReaderAPageIsNotLookedForInEveryRegion) {
+  TestNode leader, follower;
+  auto writer = leader.Connect();
+  const auto commit = [&](const std::string& sql) {
+    CHECK(ExecAnywhere(*writer, sql).empty());
+    Replicate(leader, follower);
+  };
+  const auto fill_regions = [&](uint32_t regions) {
+    while (leader->frames() < regions * wal::kRegionFrames) commit("UPDATE hot SET a = randomblob(400000)");
+  };
+  commit("CREATE TABLE cold AS SELECT 1 a; CREATE TABLE warm AS SELECT 1 a; CREATE TABLE hot AS SELECT 1 a");
+  fill_regions(2);
+  commit("UPDATE warm SET a = 2");
+  auto early = leader.Connect();
+  CHECK(Exec(*early, "BEGIN").empty() && Query(*early, "SELECT a FROM cold") == "1\n");
+  fill_regions(4);
+  commit("UPDATE warm SET a = 3");
+  fill_regions(7);
+  // These leave pages noted for frames that others then get.
+  CHECK(Exec(*writer, "UPDATE warm SET a = 4").empty() && leader->DropSpeculative());
+  writer = leader.Connect();
+  commit("UPDATE hot SET a = 5");
+  for (const TestNode* node : {&leader, &follower}) {
+    Interrupted late(*node);
+    CHECK(Query(*late.connection, "SELECT cold.a, hot.a FROM cold, hot") == "1|5\n");
+    CHECK(Interrupted::mapped_regions.size() <= 2);  // of eight
+    CHECK(Query(*late.connection, "SELECT a FROM warm") == "3\n");
+  }
+  CHECK(Query(*early, "SELECT a FROM warm") == "2\n");
+  CheckImage(leader.Image());
 }
 
 TEST(ACheckpointNeedsQuiet) {

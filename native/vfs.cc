@@ -1,6 +1,7 @@
 // See vfs.h. Here: the frames of a database and their wal-index, on which the three other files work.
 #include "vfs.h"
 
+#include <algorithm>
 #include <atomic>
 #include <cstring>
 #include <new>
@@ -130,6 +131,7 @@ void Database::CleanIndex(uint32_t max_frame) {
 
 uint32_t Database::FindFrame(uint32_t page_number, uint32_t max_frame) const {
   if (max_frame == 0) return 0;
+  max_frame = std::min(max_frame, NewestFrameAtMost(page_number));
   for (uint32_t number = wal::RegionOf(max_frame) + 1; number-- > 0;) {
     const wal::Region region(regions_[number].get(), number);
     uint32_t found = 0;
@@ -143,6 +145,14 @@ uint32_t Database::FindFrame(uint32_t page_number, uint32_t max_frame) const {
     if (found != 0) return found;
   }
   return 0;
+}
+
+uint32_t Database::NewestFrameAtMost(uint32_t page_number) const {
+  return std::max(static_cast<uint32_t>(newest_.Get(page_number)), wal::kFirstRegionFrames);
+}
+
+void Database::NoteNewest(uint32_t frame, uint32_t page_number) {
+  if (frame > NewestFrameAtMost(page_number)) newest_.Set(page_number, frame);
 }
 
 void Database::CutFrames(uint32_t count) {
@@ -162,6 +172,7 @@ bool Database::AddFrame(uint32_t page_number, uint32_t size_pages, const uint8_t
   if (frame.page == kNoPage) return false;
   frames_.push_back(frame);
   NoteCookie(page_number, image);
+  NoteNewest(static_cast<uint32_t>(frames_.size()), page_number);
   return IndexFrame(static_cast<uint32_t>(frames_.size()), page_number);
 }
 

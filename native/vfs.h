@@ -247,6 +247,8 @@ class Database {
   bool IndexFrame(uint32_t frame, uint32_t page_number);
   void CleanIndex(uint32_t max_frame);
   uint32_t FindFrame(uint32_t page_number, uint32_t max_frame) const;  // 0: not in the WAL
+  uint32_t NewestFrameAtMost(uint32_t page_number) const;  // no later frame has this page, in any view
+  void NoteNewest(uint32_t frame, uint32_t page_number);
   bool IsDeletedIn(const wal::IndexHeader& view) const;
   void CutFrames(uint32_t count);
   bool AddFrame(uint32_t page_number, uint32_t size_pages, const uint8_t* image);
@@ -282,6 +284,8 @@ class Database {
   std::vector<Frame> frames_;
   uint8_t wal_header_[wal::kHeaderBytes] = {};
   std::vector<std::unique_ptr<uint8_t[]>> regions_;
+  // Page number → the highest frame that has had it, even if that was cut since. Only behind region 0: a short log pays nothing.
+  PageTable newest_;
   // SPEC as of the last commit; the shared header holds the same.
   wal::IndexHeader spec_{};
   wal::IndexHeader pub_{};

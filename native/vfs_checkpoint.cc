@@ -177,6 +177,7 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   backfilled_ = 0;
   paged_out_ = 0;
   sweep_ = {};
+  newest_ = {};
   frames_.clear();
   if (frames_.capacity() > 16 * wal::kRegionFrames) frames_.shrink_to_fit();
   CutMainPages();

@@ -121,6 +121,7 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
   NoteCookie(number, data);
   if (number > INT32_MAX || GetBigEndian32(frame.header + wal::kFrameSizeOffset) > std::max(spec_.pages, stated_pages_))
     return SQLITE_CORRUPT;
+  NoteNewest(static_cast<uint32_t>(index) + 1, number);
   if (frame.page != kNoPage) {
     store_->Overwrite(frame.page, data);
     return SQLITE_OK;

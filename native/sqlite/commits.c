@@ -1,5 +1,5 @@
-// How SQLite writes a transaction where the WAL is in memory, and replicated. A part of sqlite.c, which has SQLite call these in
-// place of its own: knows SQLite's inside, and nothing of what becomes of the frames.
+// How SQLite writes a transaction, and finds its pages again, where the WAL is in memory and replicated. A part of sqlite.c, which has
+// SQLite call these in place of its own: knows SQLite's inside, and nothing of what becomes of the frames.
 
 // The name of each VFS of ours begins with it. An extension may open files of its own.
 const char dqlite_vfs_prefix[] = "dqlite-";
@@ -31,6 +31,21 @@ static int WriteHeaderFirst(u8* header, WalWriter* writer, void* part, int bytes
   if (part == header) return SQLITE_OK;
   const int rc = (walWriteToLog)(writer, header, WAL_FRAME_HDRSIZE, offset - WAL_FRAME_HDRSIZE);
   return rc == SQLITE_OK ? (walWriteToLog)(writer, part, bytes, offset) : rc;
+}
+
+unsigned dqlite_newest_frame_at_most(sqlite3_file* file, unsigned page_number);  // sqlite_vfs.cc
+
+// SQLite looks for a page in each region of the index, from the end of the view backwards, and behind a long reader there are
+// hundreds. The VFS knows in which to begin (decision 10). The header is the connection's own copy.
+static int FindFrameFromNewest(Wal* wal, unsigned page_number, unsigned* frame) {
+  const u32 view_end = wal->hdr.mxFrame;
+  if (view_end > HASHTABLE_NPAGE_ONE && IsOurs(wal)) {
+    const u32 newest = dqlite_newest_frame_at_most(wal->pWalFd, page_number);
+    wal->hdr.mxFrame = MIN(view_end, newest);
+  }
+  const int rc = (walFindFrame)(wal, page_number, frame);
+  wal->hdr.mxFrame = view_end;
+  return rc;
 }
 
 // A temporary database may keep its new pages in the cache. Of the pager, since VACUUM commits past the tree.

@@ -148,6 +148,10 @@ static void EncodeFrame(struct Wal* wal, unsigned page_number, unsigned size_pag
 #define DQLITE_LOG_p WriteHeaderFirst(aFrame, p
 struct WalWriter;
 static int WriteHeaderFirst(unsigned char* header, struct WalWriter* writer, void* part, int bytes, long long offset);
+#define walFindFrame(...) DQLITE_FIND_##__VA_ARGS__)
+#define DQLITE_FIND_Wal (walFindFrame)(Wal
+#define DQLITE_FIND_pWal FindFrameFromNewest(pWal
+static int FindFrameFromNewest(struct Wal* wal, unsigned page_number, unsigned* frame);
 // And for inner_statements.c. The one caller of sqlite3VdbeExec that says `v` reads a blob.
 #define sqlite3VdbeExec(...) DQLITE_EXECUTE_##__VA_ARGS__)
 #define DQLITE_EXECUTE_Vdbe (sqlite3VdbeExec)(Vdbe
