@@ -1,4 +1,4 @@
-// Bounds what OpenSSL does with the certificates that a stranger shows. lib/network/tls-acceptor.ts is the only caller.
+// Bounds what OpenSSL does with the certificates that a stranger shows. lib/network/tls-limits.ts is the only caller.
 //
 // Node tells OpenSSL to go on after each fault of a chain, and asks for the verdict at the end. So every signature and name
 // constraint of a chain that leads to no authority of ours is checked all the same: a second of the loop, if its maker wants.
@@ -22,6 +22,7 @@ struct SslContext;
 struct Verification;  // X509_STORE_CTX
 constexpr int kOpensslVersionString = 6, kSetMaxCertList = 51, kVerified = 0, kUnspecifiedFault = 1;
 constexpr int kHandshakeRecord = 22, kTls13 = 0x0304;
+constexpr uint64_t kTakeNoCompressedCertificates = uint64_t{1} << 33;
 
 struct Openssl {
   template <typename Function>
@@ -38,6 +39,7 @@ struct Openssl {
   bool is_whole = true;
   const char* (*version)(int) = Find<const char*(int)>("OpenSSL_version");
   long (*control)(SslContext*, int, long, void*) = Find<long(SslContext*, int, long, void*)>("SSL_CTX_ctrl");
+  uint64_t (*add_options)(SslContext*, uint64_t) = Find<uint64_t(SslContext*, uint64_t)>("SSL_CTX_set_options");
   void (*verify_by)(SslContext*, Verify*, void*) = Find<void(SslContext*, Verify*, void*)>("SSL_CTX_set_cert_verify_callback");
   void (*show_to)(SslContext*, OnMessage*) = Find<void(SslContext*, OnMessage*)>("SSL_CTX_set_msg_callback");
   void (*ask)(Verification*, OnCertificate*) = Find<void(Verification*, OnCertificate*)>("X509_STORE_CTX_set_verify_cb");
@@ -81,6 +83,7 @@ napi_value LimitVerification(const Call& call) {
   if (context == nullptr) return nullptr;
   openssl.verify_by(context, VerifyToFirstFault, nullptr);
   openssl.show_to(context, Screen);
+  openssl.add_options(context, kTakeNoCompressedCertificates);  // which Screen cannot read: so no honest peer sends them
   openssl.control(context, kSetMaxCertList, static_cast<long>(call.Size(1)), nullptr);
   return nullptr;
 }

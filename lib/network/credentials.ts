@@ -12,6 +12,7 @@ import { DqliteError } from '../errors.js'
 import { tlsOptions, type TlsOptions } from '../options.js'
 import { parseAddress } from './dial.js'
 import { nodeCrypto, nodeTls } from './openssl.js'
+import { limitHandshakes } from './tls-limits.js'
 
 /** What `tls.createServer` and `tls.createSecureContext` take. */
 export interface Pem {
@@ -387,9 +388,14 @@ function parseKey(pem: Buffer): KeyObject {
   }
 }
 
+/** For dialling. */
 function createContext(pem: Pem): tls.SecureContext {
+  // With DHE who answers chooses the numbers that we compute with. Neither Go nor we offer it as a server.
+  const ciphers = `${nodeTls().DEFAULT_CIPHERS}:!kDHE`
   try {
-    return nodeTls().createSecureContext({ ...pem, minVersion: minimumVersion })
+    const context = nodeTls().createSecureContext({ ...pem, minVersion: minimumVersion, ciphers })
+    limitHandshakes(context)
+    return context
   } catch (cause) {
     throw bad(`option tls cannot be used: ${(cause as Error).message}`)
   }

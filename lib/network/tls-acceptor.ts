@@ -1,13 +1,13 @@
 /**
- * The server's end of TLS handshakes. Knows how many run at once, whose turn it is, and what one may cost. Does not know who is welcome
+ * The server's end of TLS handshakes. Knows how many run at once, and whose turn it is. Does not know who is welcome
  * (`whyUnauthorized`), nor what is said inside.
  */
 import assert from 'node:assert/strict'
 import type net from 'node:net'
 import type tls from 'node:tls'
-import { addon } from '../addon.js'
 import { minimumVersion, type Credentials, type Shown } from './credentials.js'
 import { nodeCrypto, nodeTls } from './openssl.js'
+import { limitHandshakes } from './tls-limits.js'
 import { explain, passOnClose } from './tls.js'
 
 /** Handshakes at once, each milliseconds of the loop; more wait. */
@@ -16,20 +16,6 @@ const lanesMax = 64
 const beginsPerTurnMax = 4
 /** While others wait, a handshake that has not come to an end by then gives way. */
 const patienceMs = 1000
-/** Who shows more fails the handshake. Four certificates of ML-DSA-87 fit; OpenSSL would take 100 KiB. */
-const chainBytesMax = 32 * 1024
-
-/** native/tls_binding.cc */
-const { limitVerification } = addon as {
-  readonly limitVerification: (context: unknown, chainBytesMax: number, opensslVersion: string) => void
-}
-
-/** What OpenSSL says of the addon's doing. */
-const beyondLimits: Readonly<Record<string, string>> = {
-  ERR_SSL_EXCESSIVE_MESSAGE_SIZE: `its certificates have more than ${chainBytesMax} bytes, or another message is too long`,
-  ERR_SSL_LENGTH_MISMATCH:
-    'a message is malformed, or a key in its certificates is compressed or of a curve without a name (`openssl ec -conv_form uncompressed -param_enc named_curve`)',
-}
 
 export interface Accepting {
   /** The IP address it comes from. */
@@ -137,12 +123,12 @@ class Lane {
       // Every connection shows its certificate: a ticket of an earlier one would not.
       secureOptions: nodeCrypto().constants.SSL_OP_NO_TICKET,
     })
-    // Nobody promises that name. Where it is gone, handshakes are as safe, and as dear as Node has them.
+    // Nobody promises that name.
     const { _sharedCreds: context } = this.#server as { readonly _sharedCreds?: tls.SecureContext }
-    limitVerification(context, chainBytesMax, process.versions.openssl)
+    limitHandshakes(context)
     this.#server.on('secureConnection', (socket) => this.#end(socket))
     this.#server.on('tlsClientError', (error: NodeJS.ErrnoException) => {
-      if (error.code !== 'ECONNRESET') this.#end(undefined, beyondLimits[error.code ?? ''] ?? explain(error))
+      if (error.code !== 'ECONNRESET') this.#end(undefined, explain(error))
       else this.#end(undefined, this.#pace === 'quick' ? undefined : 'it took too long')
     })
   }

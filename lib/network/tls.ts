@@ -10,6 +10,7 @@ import { DqliteError } from '../errors.js'
 import type { Server } from '../raft/types.js'
 import { mayServe, whyNot, type Credentials, type Shown } from './credentials.js'
 import { nodeCrypto, nodeTls } from './openssl.js'
+import { beyondLimits } from './tls-limits.js'
 
 interface DialOptions {
   readonly timeoutMs: number
@@ -132,6 +133,7 @@ const explanations: Readonly<Record<string, string>> = {
   ECONNRESET: 'it closed the connection during the handshake; it may not speak TLS',
   ERR_SSL_WRONG_VERSION_NUMBER: 'it does not speak TLS',
   ERR_SSL_PACKET_LENGTH_TOO_LONG: 'it does not speak TLS',
+  ...beyondLimits,
 }
 
 /** In words, where we have any: OpenSSL's own have the addresses of its memory in them. */

@@ -194,18 +194,21 @@ test('who speaks plainly is told so, and who says nothing after it is closed in 
   t.is(heard.warnings.length, 1, 'once a minute')
 })
 
+/** The address of a TLS server that is none of ours. */
+async function otherServer(t: ExecutionContext, options: object): Promise<string> {
+  const listener = tls.createServer({ ...options, requestCert: true, rejectUnauthorized: false }, (socket) => {
+    socket.on('error', () => undefined)
+    socket.resume()
+  })
+  listener.on('tlsClientError', () => undefined)
+  listener.listen(0, '127.0.0.1')
+  await once(listener, 'listening')
+  t.teardown(() => listener.close())
+  return `127.0.0.1:${(listener.address() as net.AddressInfo).port}`
+}
+
 test('dialling: whose certificate is not that of the address is not spoken to, and the error says why', async (t) => {
-  const server = async (pem: object): Promise<string> => {
-    const listener = tls.createServer({ ...pem, requestCert: true, rejectUnauthorized: false }, (socket) => {
-      socket.on('error', () => undefined)
-      socket.resume()
-    })
-    listener.on('tlsClientError', () => undefined)
-    listener.listen(0, '127.0.0.1')
-    await once(listener, 'listening')
-    t.teardown(() => listener.close())
-    return `127.0.0.1:${(listener.address() as net.AddressInfo).port}`
-  }
+  const server = (pem: object): Promise<string> => otherServer(t, pem)
   const refuses = async (address: string, message: RegExp): Promise<void> => {
     await t.throwsAsync(secure(address, { timeoutMs: 60_000 }), { code: 'NO_CONNECTION', message })
   }
@@ -579,7 +582,31 @@ for (const [what, isRead, keyOf] of keys)
     }
   })
 
-test('nor is a greeting of more than 16 KiB', async (t) => {
+test('who answers at an address has the same limits, and does not choose the numbers of a key exchange', async (t) => {
+  const refuses = async (options: object, message: RegExp): Promise<void> => {
+    const address = await otherServer(t, options)
+    await t.throwsAsync(secure(address, { timeoutMs: 60_000 }), { code: 'NO_CONNECTION', message })
+  }
+  const expired = stranger.issue({ notAfter: new Date(Date.now() - hourMs) })
+  const dear = new Authority('tests only: shown', undefined, { shownKey: compressedKey() }).cert
+  for (const maxVersion of ['TLSv1.2', 'TLSv1.3'] as const) {
+    await refuses({ cert: expired.cert + stranger.cert, key: expired.key, maxVersion }, /not from an authority/)
+    await refuses({ cert: member.cert + dear, key: member.key, maxVersion }, /a key in its certificates is compressed/)
+    await refuses({ ...largeOf(authority, 32 * 1024), maxVersion }, /more than 32768 bytes/)
+  }
+  const ciphers = 'DHE-RSA-AES128-GCM-SHA256'
+  const withRsa = authority.issue({ names: ['127.0.0.1'], rsaBits: 2048 })
+  await refuses({ ...withRsa, maxVersion: 'TLSv1.2', ciphers, dhparam: 'auto' }, /it refused us: handshake failure/)
+})
+
+test('a server that would compress its certificates is not asked to', async (t) => {
+  const address = await otherServer(t, { ...member, certificateCompression: ['zlib', 'brotli', 'zstd'] })
+  const socket = await secure(address, { timeoutMs: 60_000 })
+  t.true(socket.authorized)
+  socket.destroy()
+})
+
+test('a greeting of more than 16 KiB is not read', async (t) => {
   for (const [count, served] of [
     [50, 1],
     [70, 0],

@@ -22,7 +22,7 @@ export interface CertificateOptions {
   readonly usages?: readonly ('server' | 'client')[]
   /** Of an authority. False: its certificate does not say that it is one. */
   readonly mayIssue?: boolean
-  /** Of an authority: its key is RSA of so many bits. Default: P-256. */
+  /** Its key is RSA of so many bits. Default: P-256. */
   readonly rsaBits?: number
   /** Of an authority, for certificates that are only shown: this stands in for its key (SubjectPublicKeyInfo). */
   readonly shownKey?: Uint8Array
@@ -112,6 +112,11 @@ function certificate(
 
 // -------------------------------------------------------------------------------------------------------- authority
 
+const newKeys = ({ rsaBits }: CertificateOptions) =>
+  rsaBits === undefined
+    ? generateKeyPairSync('ec', { namedCurve: 'P-256' })
+    : generateKeyPairSync('rsa', { modulusLength: rsaBits })
+
 export class Authority {
   readonly cert: string
   readonly #commonName: string
@@ -120,12 +125,7 @@ export class Authority {
   /** Without `parent` it is a root. */
   constructor(commonName = 'tests only: authority', parent?: Authority, options: CertificateOptions = {}) {
     this.#commonName = commonName
-    const { rsaBits } = options
-    this.#privateKey = (
-      rsaBits === undefined
-        ? generateKeyPairSync('ec', { namedCurve: 'P-256' })
-        : generateKeyPairSync('rsa', { modulusLength: rsaBits })
-    ).privateKey
+    this.#privateKey = newKeys(options).privateKey
     const publicKey = createPublicKey(this.#privateKey)
     const signer = parent ?? this
     const by = { commonName: signer.#commonName, privateKey: signer.#privateKey }
@@ -134,7 +134,7 @@ export class Authority {
 
   /** As the option `tls` takes it, with this authority as `ca`. */
   issue(options: CertificateOptions = {}): Pem {
-    const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+    const { privateKey, publicKey } = newKeys(options)
     const by = { commonName: this.#commonName, privateKey: this.#privateKey }
     const cert = certificate({ commonName: options.commonName ?? 'tests only', publicKey }, by, false, options)
     return { cert, key: privateKey.export({ type: 'pkcs8', format: 'pem' }), ca: this.cert }
