@@ -106,7 +106,8 @@ export class Reporter {
 
   /** As it may be shown: of what is in double quotes only names stay, those of this database too. */
   withoutValues(sql: string, database: string | undefined): string {
-    return withoutValues(sql, database === undefined ? undefined : this.#options.namesOf(database))
+    const hasNames = database !== undefined && sql.includes('"')
+    return withoutValues(sql, hasNames ? this.#options.namesOf(database) : undefined)
   }
 
   readonly #onDetail = (message: unknown, name: string | symbol): void => {
