@@ -2,6 +2,7 @@
  * One error class, one table of stable codes. Context (which file, which peer, which option) is added once, at the
  * door where an outside failure enters. Does not know who catches.
  */
+import { constants } from 'node:os'
 
 /**
  * What a code means to a caller:
@@ -188,6 +189,11 @@ export function messageOf(error: unknown): string {
     return 'something that has no text' // as an object without a prototype
   }
 }
+
+const errnoNames = new Map(Object.entries(constants.errno).map(([name, number]) => [number, name]))
+
+/** Of either sign. libuv, and so `util.getSystemErrorName`, does not know all: EDQUOT for one. */
+export const errnoName = (errno: number): string => errnoNames.get(Math.abs(errno)) ?? `E${Math.abs(errno)}`
 
 /** As V8 says it of a buffer, or Node from 24 on of one that is not filled with zeros. */
 export const isAllocationFailure = (error: unknown): boolean =>

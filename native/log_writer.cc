@@ -290,6 +290,9 @@ class ThreadLogWriter final : public LogWriter {
   LogWriteMethod method() const override { return LogWriteMethod::kThread; }
 
  private:
+  // A signal interrupts a write once. A file system that says EINTR so often in a row has failed, and the owner is told that.
+  static constexpr int kAttemptsMax = 100;
+
   explicit ThreadLogWriter(int event_fd) : event_fd_(event_fd) {}
 
   void Run() {
@@ -300,9 +303,8 @@ class ThreadLogWriter final : public LogWriter {
       const LogWrite write = write_;
       has_write_ = false;
       lock.unlock();
-      int64_t result;
-      do result = Write(write);
-      while (result == -EINTR);
+      int64_t result = -EINTR;
+      for (int attempt = 0; attempt < kAttemptsMax && result == -EINTR; attempt++) result = Write(write);
       lock.lock();
       result_ = result;
       has_result_ = true;
@@ -319,7 +321,6 @@ class ThreadLogWriter final : public LogWriter {
     while (done < write.bytes) {
       const ssize_t n = pwrite(write.fd, static_cast<const char*>(write.data) + done, write.bytes - done,
                                static_cast<off_t>(write.offset + done));
-      if (n < 0 && errno == EINTR) continue;
       // A direct write cannot go on from within a block: the caller does from a whole one.
       if (n == 0 || (n < 0 && errno == EINVAL && done > 0)) break;
       if (n < 0) return -errno;

@@ -7,9 +7,8 @@
  */
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { getSystemErrorName } from 'node:util'
 import { encodeKey } from '../codec/log-entry.js'
-import { DqliteError, errorFromWire } from '../errors.js'
+import { DqliteError, errnoName, errorFromWire } from '../errors.js'
 import { type NodeLimits, nodeLimits, nodeOptions } from '../options.js'
 import { engineAddon, nativeProgress } from './addon-engine.js'
 import { Connection } from './connection.js'
@@ -162,7 +161,7 @@ export class Engine {
     assert(this.#databases.size === 0)
     const result = this.#native.openPageFile(dir, memoryBytesMax)
     if (result !== 0)
-      throw new DqliteError('DISK_FAILED', `cannot create a file for pages in ${dir}: ${getSystemErrorName(result)}`)
+      throw new DqliteError('DISK_FAILED', `cannot create a file for pages in ${dir}: ${errnoName(result)}`)
     this.#pageOutFramesMin = framesMin
     return new PageFile(this.#native)
   }

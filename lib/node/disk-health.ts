@@ -334,6 +334,13 @@ export function diskFailure(error: unknown, dir: string): DqliteError {
   return new DqliteError('DISK_FAILED', text, { cause: error })
 }
 
+/** Why a node does not start. Other errors of a disk say by themselves what is wrong, as with a path or a permission. */
+export function startFailure(error: unknown, dir: string): unknown {
+  if (!(error instanceof DqliteError) || (error.cause as NodeJS.ErrnoException | undefined)?.code !== 'EIO')
+    return error
+  return new DqliteError(error.code, error.message + remedyFor(error.cause, dir), { cause: error.cause })
+}
+
 function remedyFor(cause: unknown, dir: string): string {
   if ((cause as NodeJS.ErrnoException | undefined)?.code === 'EFBIG')
     return ': start it again where files may be larger (ulimit -f, LimitFSIZE)'

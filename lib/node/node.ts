@@ -29,6 +29,7 @@ import { type Disk, NodeDisk } from '../storage/disk.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'
 import { Allegiance } from './allegiance.js'
 import { stallMsOf } from './disk-health.js'
+import { startFailure } from './disk-health.js'
 import { Drain } from './drain.js'
 import { Executor } from './executor.js'
 import { Fence } from './fence.js'
@@ -328,7 +329,7 @@ export class Node {
       await listener.close()
       await engine.close()
       await directory?.close()
-      throw error
+      throw startFailure(error, dir)
     }
   }
 

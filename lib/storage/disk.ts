@@ -10,7 +10,7 @@ import path from 'node:path'
 import { getSystemErrorMap, promisify } from 'node:util'
 import { temporaryPrefix } from '../codec/data-directory.js'
 import { fixedPath, makeDirectories } from '../directories.js'
-import { DqliteError, messageOf } from '../errors.js'
+import { DqliteError, errnoName, messageOf } from '../errors.js'
 import { Seldom } from '../seldom.js'
 import { type NativeLogWriter, storageAddon } from './addon-storage.js'
 import { findOtherWriter } from './other-writer.js'
@@ -115,7 +115,6 @@ export function isFull(error: unknown): boolean {
  */
 export const isNoRoom = (error: unknown): boolean => isFull(error) && !/sync/i.test(systemErrorIn(error).syscall ?? '')
 
-const errorNames = new Map(Object.entries(osConstants.errno).map(([name, number]) => [number, name]))
 const errorWords = getSystemErrorMap()
 
 const isNoDescriptor = (error: unknown): boolean =>
@@ -124,7 +123,7 @@ const isNoDescriptor = (error: unknown): boolean =>
 /** The error that -errno stands for, worded as by node:fs. */
 export function systemError(result: number, call: string, ...paths: string[]): NodeJS.ErrnoException {
   const errno = Math.abs(result)
-  const code = errorNames.get(errno) ?? `E${errno}`
+  const code = errnoName(errno)
   const reason = errorWords.get(-errno)?.join(': ') ?? code
   const message = `${reason}, ${call} ${paths.map((each) => `'${each}'`).join(' -> ')}`.trimEnd()
   return Object.assign(new Error(message), { code, errno: -errno, syscall: call })
@@ -610,6 +609,11 @@ export class NodeDisk implements Disk {
       } catch (error) {
         await writer?.close()
         failure = error
+        // A file system that does not know a way says other things. The next way may work, on a disk that is about to fail.
+        if (systemErrorIn(error).code === 'EIO')
+          this.#options.onWarning?.(
+            `a trial write by ${method} has failed with EIO: look at the disk (dmesg, smartctl)`,
+          )
       }
     }
     throw failure

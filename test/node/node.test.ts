@@ -286,6 +286,22 @@ test('writers go on through a leadership transfer, and no acknowledged row is lo
   t.is(new Set(await copies(t, nodes)).size, 1)
 })
 
+test('a node that cannot read its files says which, and what to do; then it starts', async (t) => {
+  let isBroken = false
+  const disk = new FaultyDisk({
+    seed: 1,
+    fault: ({ kind, path }) => (isBroken && kind === 'read' && path.includes('metadata') ? 'EIO' : undefined),
+  })
+  await (await start(t, 1, { disk, dir: '/memory' })).close()
+  isBroken = true
+  await t.throwsAsync(start(t, 1, { disk, dir: '/memory' }), {
+    code: 'DISK_FAILED',
+    message: /metadata.*EIO.*Look at the disk of \/memory .* start the node again/,
+  })
+  isBroken = false
+  await t.notThrowsAsync(start(t, 1, { disk, dir: '/memory' }))
+})
+
 test('a leader whose disk fails stops acknowledging, says so and steps down; the others go on', async (t) => {
   const faults: { now: Fault | undefined } = { now: undefined }
   const disk = new FaultyDisk({ seed: 1, fault: ({ kind }) => (kind === 'append' ? faults.now : undefined) })

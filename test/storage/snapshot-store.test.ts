@@ -582,5 +582,6 @@ test('a snapshot that was only read and cannot be closed is no failure', async (
   disk.open = async (...given) =>
     Object.assign(await openFile(...given), { close: () => Promise.reject(new Error('EIO')) })
   await t.notThrowsAsync((await opened.snapshots.openNewest())!.close())
+  t.regex(opened.warnings.join(), /close snapshot-.*EIO/)
   await opened.close()
 })
