@@ -1,5 +1,5 @@
 /**
- * SQL for logs and traces: the text of a statement, and of its error, without the values that stand in it. Does not parse. SQLite takes text in
+ * SQL for logs and traces: the text of a statement, and of its error, without the values that stand in it; and other texts without private keys. Does not parse. SQLite takes text in
  * double quotes for a value where no column has that name, so it stays only if it is a name that the statement has where
  * nothing else can stand, or one that the schema has.
  */
@@ -7,10 +7,10 @@
 /** Of a longer text only the beginning is shown. */
 const charactersMax = 2000
 
-// In this order: comments; names in quotes; parameters; words; values as text, blob or number. What is cut off has no end.
+// In this order: comments; names in quotes; parameters; blanks, as U+FEFF is one to SQLite; words; values as text, blob or number. What is cut off has no end.
 // Brackets belong to a parameter's name, as in Tcl, and may hold a lone quote: nothing is shown from there on.
 const parts =
-  /--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*(?:"|$)|`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|\?\w+|[:@$#][\w$:\u0080-\uffff]+(?:\([\s\S]*)?|x?'[^']*(?:'|$)(?:'[^']*(?:'|$))*|[a-z_\u0080-\uffff][\w$\u0080-\uffff]*|(?:\d|\.\d)(?:[\w.]|(?<=e)[-+](?=\d))*/gi
+  /--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*(?:"|$)|`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|\?\w+|[:@$#][\w$:\u0080-\uffff]+(?:\([\s\S]*)?|x?'[^']*(?:'|$)(?:'[^']*(?:'|$))*|\s|[a-z_\u0080-\uffff][\w$\u0080-\uffff]*|(?:\d|\.\d)(?:[\w.]|(?<=e)[-+](?=\d))*/gi
 
 /** Once comments are gone and words are one space apart. Of two ends in quotes (`"a""b"`) both are one part. */
 const quoted = /`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|"[^"]*(?:"|$)(?:"[^"]*(?:"|$))*/g
@@ -80,11 +80,12 @@ function onlyNames(text: string, hasName: HasName): string {
 
 /** Behind these SQLite repeats a value without quotes, as of what MATCH looks for; or a name, which the statement may show. */
 const beforeValue =
-  /(no such (?:column|table|function|database)|unknown special query|malformed MATCH expression|parse error in rank function|hex literal too big): (.*)/s
+  /(no such (?:column|table|function|database|savepoint|tokenizer)|unknown (?:special query|tokenizer)|malformed MATCH expression|parse error in rank function|hex literal too big): (.*)/s
 
 /** SQLite repeats what it does not understand, and that can be a piece of a value. `shownSql`: its statement, without them. */
 export function errorWithoutValues(message: string, shownSql: string): string {
-  const [text] = message.split('\nparams: ', 1) as [string] // of Drizzle's errors, which may end a transaction
+  // Drizzle's errors may end a transaction. In any other these words are part of a value, whose quotes must stay whole.
+  const text = message.includes('Failed query: ') ? message.split('\nparams: ', 1)[0]! : message
   // The search for quotes takes the square of the length.
   const unquoted =
     text.length <= charactersMax
@@ -93,5 +94,13 @@ export function errorWithoutValues(message: string, shownSql: string): string {
   const isShown = (name: string): boolean => name === 'main' || shownSql.includes(name)
   return unquoted
     .replace(beforeValue, (all, what: string, rest: string) => (rest.split('.').every(isShown) ? all : `${what}: ?`))
+    .replace(/(?<=fts5: missing row )-?\d+/, '?')
     .replace(/(?<=CHECK constraint failed: ).*/s, (condition) => withoutValues(condition))
 }
+
+/** PEM; DER in base64, or PEM in that; hexadecimal; the private part of a JWK. */
+const keyBeginning =
+  /-----BEGIN|(?<![A-Za-z0-9])M[A-I][A-Za-z0-9+/]{60}|LS0tLS1CRUdJ|(?<![0-9A-Fa-f])30[0-9A-Fa-f]{90}|"d"\s*:/
+
+/** Of what should be a path or an option: a private key may have been passed in its place. */
+export const mayHoldKey = (text: string): boolean => keyBeginning.test(text)

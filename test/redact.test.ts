@@ -30,6 +30,7 @@ const cases: readonly (readonly [sql: string, shown: string])[] = [
   ["SELECT 1 -- password 'x'\n, 2 /* 3 */", 'SELECT ? , ?'],
   ["SELECT 'never ends", 'SELECT ?'],
   ["SELECT 'a' 'b'", 'SELECT ? ?'],
+  ['SELECT\t\ufeff4111, \u00a04112', 'SELECT ?, ?'],
   ['', ''],
 ]
 
@@ -124,6 +125,9 @@ test('an error keeps the names that its statement shows, and nothing else that m
     ['no such database: secret', 'no such database: ?'],
     ['parse error in rank function: secret words', 'parse error in rank function: ?'],
     ['hex literal too big: 0x41111111111111111', 'hex literal too big: ?'],
+    ["bad JSON path: 'secret\nparams: x'", 'bad JSON path: ?'],
+    ['no such savepoint: secret', 'no such savepoint: ?'],
+    ['fts5: missing row 4111 from content table t', 'fts5: missing row ? from content table t'],
     ['Failed query: delete from t where a = ?\nparams: secret', 'Failed query: delete from t where a = ?'],
   ] as [string, string?][])
     t.is(errorWithoutValues(text, sql), shown)

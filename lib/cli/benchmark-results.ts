@@ -96,7 +96,7 @@ export async function writeResults(dir: string, tracks: readonly Track[]): Promi
         if (wasUsed(track, kind))
           await pipeline(
             Readable.from(track.lines(kind)),
-            createWriteStream(path.join(dir, `${worker}-${kind}-${seconds}`)),
+            createWriteStream(path.join(dir, `${worker}-${kind}-${seconds}`), { mode: 0o600 }),
           )
   } catch (cause) {
     throw new DqliteError('DISK_FAILED', `cannot write the results to ${dir}: ${(cause as Error).message}`, { cause })

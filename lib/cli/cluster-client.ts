@@ -8,6 +8,7 @@ import { Client, type ClientOptions } from '../client/client.js'
 import type { InternalOptions } from '../client/client-options.js'
 import { addressesToAsk } from '../client/discovery.js'
 import { DqliteError } from '../errors.js'
+import { mayHoldKey } from '../redact.js'
 import { parseAddress, whyUnreachable, type DialRules } from '../network/dial.js'
 import { clientOptions } from '../options.js'
 import { timeoutMsDefault, type ClusterFlags, type GoTlsFlags } from './cluster-flags.js'
@@ -116,6 +117,7 @@ async function firstNameOf(file: string): Promise<string | undefined> {
     const { subjectAltName } = new X509Certificate(await readFile(file))
     return /DNS:([^,\s"]+)/.exec(subjectAltName ?? '')?.[1]
   } catch (cause) {
+    if (mayHoldKey(file)) throw new DqliteError('BAD_OPTION', 'option --cert must be the path of a PEM file')
     throw new DqliteError('BAD_OPTION', `option --cert: ${file} cannot be used`, { cause })
   }
 }

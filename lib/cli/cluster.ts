@@ -17,7 +17,7 @@ import type { ClusterFlags } from './cluster-flags.js'
 import { memberId } from './flag-values.js'
 import type { DiagnosedMember } from './judgement.js'
 import { plainJson, say, tableOf, tell } from './output.js'
-import { surveyCluster } from './survey.js'
+import { dialFrom, surveyCluster } from './survey.js'
 import { tlsFromFlags } from './tls-flags.js'
 
 export interface MembershipFlags extends ClusterFlags {
@@ -98,7 +98,7 @@ export const status = (flags: MembershipFlags): Promise<void> =>
       electionMs: millisecondsFrom(flags.timeout),
       ledMs,
       triesWays: true,
-      ...tlsFromFlags(flags),
+      dial: dialFrom(flags),
     })
     const members = await Promise.all(diagnosis.members.map((member) => statusOf(client, member)))
     // A voter that answers, and helps no write, does not show in the table.

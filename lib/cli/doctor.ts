@@ -17,7 +17,6 @@ import type { ClusterFlags } from './cluster-flags.js'
 import { warnOfRootsFiles, writeProtectedIn } from './file-owners.js'
 import { memberId, wholeNumber } from './flag-values.js'
 import { plainJson, say, sayTable } from './output.js'
-import { tlsFromFlags } from './tls-flags.js'
 
 export interface DoctorFlags extends ClusterFlags {
   readonly id?: string
@@ -153,7 +152,7 @@ async function doctorCluster(flags: DoctorFlags): Promise<void> {
     throw new DqliteError('BAD_OPTION', '--repair and --id are for a data directory: a running cluster repairs itself')
   // A look at a directory need not load the client.
   const { addressesFrom, millisecondsFrom } = await import('./cluster-client.js')
-  const { surveyCluster } = await import('./survey.js')
+  const { dialFrom, surveyCluster } = await import('./survey.js')
   const addresses = await addressesFrom(flags)
   const electionMs =
     seconds === undefined ? 2 * nodeLimits().electionTimeoutMs : 1000 * wholeNumber('--seconds', seconds, 0, 3600)
@@ -163,7 +162,7 @@ async function doctorCluster(flags: DoctorFlags): Promise<void> {
     answerTimeoutMs,
     electionMs,
     triesWays: true,
-    ...tlsFromFlags(flags),
+    dial: dialFrom(flags),
   })
   if (diagnosis.verdict !== 'healthy') process.exitCode = attention
   if (json === true) {

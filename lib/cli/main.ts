@@ -7,6 +7,7 @@ import '../node-version.js'
 import { Command, CommanderError, Option } from 'commander'
 import { readFileSync } from 'node:fs'
 import { asLine } from '../logger.js'
+import { mayHoldKey } from '../redact.js'
 import type { BackupFlags } from './backup.js'
 import type { AddFlags, MembershipFlags } from './cluster.js'
 import { addClusterFlags, addNameOfAddresses, timeoutMsDefault } from './cluster-flags.js'
@@ -409,6 +410,9 @@ function usageLine({ code, message }: CommanderError): string {
   const { name } = asked()
   const [first, ...rest] = process.argv.slice(1 + name.split(' ').length)
   const isHelpOf = first === 'help' && rest[0] !== undefined ? `there is no command ${rest[0]}` : 'a command is missing'
+  // Commander repeats what it does not understand.
+  if (process.argv.some(mayHoldKey))
+    return `an argument looks like a key: give the path of its file; see ${name} --help`
   const text = code === 'commander.help' ? isHelpOf : message.replace(/^error: |\.$/g, '')
   return `${text.replaceAll(/\s*\n\s*/g, ' ')}; see ${name} --help`
 }

@@ -12,9 +12,9 @@ import { dial, type Dial } from '../network/dial.js'
 import { Credentials } from '../network/credentials.js'
 import { tlsDial } from '../network/tls.js'
 import { waysMsMax } from '../network/ways.js'
-import type { TlsOptions } from '../options.js'
 import { isLeaders, isSpareIn, type Answer } from './answers.js'
 import { judgeSurvey, type ClusterDiagnosis } from './judgement.js'
+import { tlsFromFlags, type TlsFlags } from './tls-flags.js'
 
 export interface MemberAnswer extends Answer {
   readonly figures?: NodeMetrics
@@ -32,7 +32,8 @@ export interface SurveyOptions {
   readonly ledMs?: number
   /** Voters of a cluster that seems healthy are asked to connect to each other, as an election would need it. */
   readonly triesWays?: boolean
-  readonly tls?: TlsOptions
+  /** `dialFrom`; default: without TLS. */
+  readonly dial?: Dial
 }
 
 /** Members beyond are not asked; voters come first. */
@@ -41,15 +42,20 @@ const membersMax = 200
 const answerBytesMax = 64 * 1024 * 1024
 const againMs = 250
 
+/** One for all surveys of a command: while files are being renewed it goes on with what it has read. */
+export function dialFrom(flags: TlsFlags): Dial {
+  const { tls } = tlsFromFlags(flags)
+  return tls === undefined ? dial : tlsDial(dial, new Credentials(tls))
+}
+
 export async function surveyCluster(
   options: SurveyOptions,
 ): Promise<{ answers: MemberAnswer[]; diagnosis: ClusterDiagnosis }> {
-  const dialer = options.tls === undefined ? dial : tlsDial(dial, new Credentials(options.tls))
   const { electionMs, ledMs = electionMs } = options
   const startMs = performance.now()
   let ledSinceMs: number | undefined
   for (;;) {
-    const answers = await askAll(options, dialer)
+    const answers = await askAll(options)
     if (answers.every(({ problem }) => problem !== undefined))
       throw new DqliteError(
         'NO_CONNECTION',
@@ -60,7 +66,7 @@ export async function surveyCluster(
     ledSinceMs = diagnosis.leader === undefined ? undefined : (ledSinceMs ?? nowMs)
     const isOver = nowMs > Math.min(startMs + electionMs, (ledSinceMs ?? Infinity) + ledMs)
     if (diagnosis.verdict === 'healthy' && options.triesWays === true) {
-      const tried = await withWays(answers, diagnosis, options, dialer)
+      const tried = await withWays(answers, diagnosis, options)
       return { answers: tried, diagnosis: judgeSurvey(tried) }
     }
     if (!diagnosis.mayPass || isOver) return { answers, diagnosis }
@@ -68,7 +74,7 @@ export async function surveyCluster(
   }
 }
 
-const discoveryOf = ({ addresses, answerTimeoutMs }: SurveyOptions, dialer: Dial): Discovery =>
+const discoveryOf = ({ addresses, answerTimeoutMs, dial: dialer = dial }: SurveyOptions): Discovery =>
   new Discovery({ addresses, dial: dialer, probeTimeoutMs: answerTimeoutMs, messageBytesMax: answerBytesMax })
 
 /** Members of C dqlite cannot be asked. One that does not answer this time says nothing of its ways. */
@@ -76,9 +82,8 @@ function withWays(
   answers: readonly MemberAnswer[],
   { members }: ClusterDiagnosis,
   options: SurveyOptions,
-  dialer: Dial,
 ): Promise<MemberAnswer[]> {
-  const discovery = discoveryOf(options, dialer)
+  const discovery = discoveryOf(options)
   const isVoter = (address: string): boolean => members.some((one) => one.address === address && one.role === 'voter')
   return Promise.all(
     answers.map(async (answer) => {
@@ -90,9 +95,9 @@ function withWays(
   )
 }
 
-async function askAll(options: SurveyOptions, dialer: Dial): Promise<MemberAnswer[]> {
+async function askAll(options: SurveyOptions): Promise<MemberAnswer[]> {
   const { addresses, answerTimeoutMs } = options
-  const discovery = discoveryOf(options, dialer)
+  const discovery = discoveryOf(options)
   const answers = new Map<string, MemberAnswer>()
   for (let due = [...new Set(addresses)]; due.length > 0;) {
     for (const answer of await Promise.all(due.map((address) => ask(discovery, address, answerTimeoutMs))))

@@ -6,11 +6,11 @@ import { DqliteError } from '../errors.js'
 import { addressesFrom, millisecondsFrom } from './cluster-client.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { asLine } from '../logger.js'
+import type { Dial } from '../network/dial.js'
 import { nodeOptions } from '../options.js'
 import { wholeNumber } from './flag-values.js'
 import { plainJson, say } from './output.js'
-import { surveyCluster } from './survey.js'
-import { tlsFromFlags } from './tls-flags.js'
+import { dialFrom, surveyCluster } from './survey.js'
 import { reportOf, textOf, type ClusterReport, type Look } from './top-view.js'
 
 export interface TopFlags extends ClusterFlags {
@@ -36,13 +36,13 @@ const screen = {
 class Observer {
   readonly #given: readonly string[]
   readonly #seen = new Set<string>()
-  readonly #flags: TopFlags
+  readonly #dial: Dial
   readonly #answerTimeoutMs: number
   #before: Look | undefined
 
   constructor(addresses: readonly string[], flags: TopFlags) {
     this.#given = addresses
-    this.#flags = flags
+    this.#dial = dialFrom(flags)
     this.#answerTimeoutMs = millisecondsFrom(flags.timeout, answerTimeoutMsDefault)
   }
 
@@ -53,7 +53,7 @@ class Observer {
       addresses: [...this.#given, ...this.#seen],
       answerTimeoutMs,
       electionMs,
-      ...tlsFromFlags(this.#flags),
+      dial: this.#dial,
     })
     if (diagnosis.verdict === 'healthy') this.#seen.clear()
     for (const { address } of diagnosis.members) this.#seen.add(address)

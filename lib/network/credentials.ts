@@ -10,6 +10,7 @@ import { isAbsolute, resolve } from 'node:path'
 import type tls from 'node:tls'
 import { DqliteError } from '../errors.js'
 import { tlsOptions, type TlsOptions } from '../options.js'
+import { mayHoldKey } from '../redact.js'
 import { parseAddress } from './dial.js'
 import { nodeCrypto, nodeTls } from './openssl.js'
 import { limitHandshakes } from './tls-limits.js'
@@ -338,16 +339,40 @@ function hasShortKey(certificate: X509Certificate): boolean {
   }
 }
 
+const endOf = ({ validTo }: X509Certificate): number => Date.parse(validTo)
+
+const isValidAt = (certificate: X509Certificate, atMs: number): boolean =>
+  Date.parse(certificate.validFrom) <= atMs && atMs <= endOf(certificate)
+
 /** Ours, or that of an authority which it cannot do without: the one that expires first. */
 function firstToEnd(loaded: Loaded): X509Certificate {
-  if (loaded.firstToEnd !== undefined) return loaded.firstToEnd
-  const { chain, authorities, pem } = loaded
-  const endOf = ({ validTo }: X509Certificate): number => Date.parse(validTo)
-  const sooner = [...chain.slice(1), ...authorities]
-    .filter((each) => endOf(each) < endOf(chain[0]!))
-    .sort((a, b) => endOf(a) - endOf(b))
-  loaded.firstToEnd = firstMissed(sooner, authorities, chain, pem.ca) ?? chain[0]!
-  return loaded.firstToEnd
+  let way = loaded.firstToEnd === undefined ? wayUp(loaded, Date.now()) : undefined
+  while (way !== undefined) {
+    loaded.firstToEnd = way.reduce((first, each) => (endOf(each) < endOf(first) ? each : first))
+    const afterMs = endOf(loaded.firstToEnd) + 1
+    way = wayUp(loaded, afterMs)
+    if (way?.every((each) => isValidAt(each, afterMs)) !== true) break
+  }
+  return (loaded.firstToEnd ??= loaded.chain[0]!)
+}
+
+/**
+ * From our certificate to a root, as OpenSSL goes at that time. It tries one way only, also where an authority was signed by two: to an
+ * issuer in `ca` if there is any, and among several to the first that is valid. Undefined: that leads to no root.
+ */
+function wayUp({ chain, authorities, pem }: Loaded, atMs: number): X509Certificate[] | undefined {
+  const way = [chain[0]!]
+  for (let child = chain[0]!; ; way.push(child)) {
+    const isTrusted = authorities.some(({ raw }) => raw.equals(child.raw))
+    if (isTrusted && (child.subject === child.issuer || pem.ca.includes('BEGIN TRUSTED'))) return way
+    const issuerIn = (all: X509Certificate[]): X509Certificate | undefined => {
+      const issuers = all.filter((each) => !way.includes(each) && isIssuedBy(child, each))
+      return issuers.find((each) => isValidAt(each, atMs)) ?? issuers[0]
+    }
+    const issuer = issuerIn(authorities) ?? (isTrusted ? undefined : issuerIn(chain))
+    if (issuer === undefined) return undefined
+    child = issuer
+  }
 }
 
 /** If these go one after the other: with which of them the chain stops leading to a root. */
@@ -367,10 +392,11 @@ function firstMissed(
 /** Node has no subject for a certificate that has only alternative names. */
 const oneLine = (subject: string | undefined): string => subject?.replaceAll('\n', ', ') ?? 'no subject'
 
+const isIssuedBy = (child: X509Certificate, parent: X509Certificate): boolean =>
+  child.checkIssued(parent) && child.verify(parent.publicKey)
+
 /** One of the authorities has issued the first certificate of the chain, or an authority that follows in the chain. */
 function isFrom(trusted: readonly X509Certificate[], [first, ...others]: readonly X509Certificate[]): boolean {
-  const isIssuedBy = (child: X509Certificate, parent: X509Certificate): boolean =>
-    child.checkIssued(parent) && child.verify(parent.publicKey)
   // Every way up: an authority may have been signed by two.
   const reached = new Set([first!])
   for (const child of reached) {
@@ -492,12 +518,9 @@ function bytesOf(name: Material, value: string | Uint8Array): Buffer {
   }
 }
 
-/** DER begins with the byte of a sequence. The path may have been made absolute. */
-const derInBase64 = /(?:^|\/)M[A-I][A-Za-z0-9+/]{60}/
-
 /** What should name a file may be a key that was passed by mistake, also in the place of a certificate. */
 function saySource(name: Material, value: string | Uint8Array): string {
   const path = pathOf(value)
   if (path === undefined) return 'its text'
-  return name === 'key' || derInBase64.test(path) ? 'the file' : path
+  return name === 'key' || mayHoldKey(path) ? 'the file' : path
 }

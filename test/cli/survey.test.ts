@@ -10,7 +10,9 @@ import { surveyCluster } from '../../lib/cli/survey.js'
 import { connect } from '../../lib/client/client.js'
 import { encodeResponse } from '../../lib/codec/client-protocol.js'
 import type { DqliteError } from '../../lib/errors.js'
+import { Credentials } from '../../lib/network/credentials.js'
 import { dial, type Dial } from '../../lib/network/dial.js'
+import { tlsDial } from '../../lib/network/tls.js'
 import { Node } from '../../lib/node/node.js'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { freeAddresses, until } from '../app/support.js'
@@ -253,7 +255,7 @@ test('nor one in which a follower refuses the certificate of another', async (t)
   for (const id of [2, 3]) await client.add({ id, address: addresses[id - 1]! })
   const { diagnosis } = await surveyCluster({
     addresses,
-    tls,
+    dial: tlsDial(dial, new Credentials(tls)),
     answerTimeoutMs: 10_000,
     electionMs: 60_000,
     triesWays: true,

@@ -161,6 +161,7 @@ const bad: readonly (readonly [string, readonly string[], RegExp])[] = [
   ['a name alone', ['--tls-server-name', 'x'], /come together/],
   ['an empty path', ['--tls-cert', '', '--tls-key', 'x', '--tls-ca', 'x'], /--tls-cert is ""/],
   ['a key itself', ['--tls-cert', 'x', '--tls-key', key, '--tls-ca', 'x'], /--tls-key must be the path of a PEM file/],
+  ['a key behind a flag that there is not', [`--tls-secret=${key}`], /an argument looks like a key/],
   [
     'a file that is not there',
     ['--tls-cert', '/nowhere', '--tls-key', 'x', '--tls-ca', 'x'],

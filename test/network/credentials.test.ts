@@ -1,6 +1,6 @@
 import test from 'ava'
 import { execFileSync, spawn } from 'node:child_process'
-import { X509Certificate } from 'node:crypto'
+import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
 import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
@@ -236,8 +236,44 @@ test('files that fail their trial give way to the last that have passed', async 
   t.regex(warnings[0]!, /^the changed TLS files are not used: .*\(second\)$/)
 })
 
+const days = (count: number): { notAfter: Date } => ({ notAfter: new Date(Date.now() + count * dayMs) })
+
+type Part = 'roots' | 'byYoung' | 'byOld' | 'briefByOld' | 'youngByOld'
+
+test('where an authority was signed by two, the time is that of the one way which TLS takes', async (t) => {
+  const daysLeftAndLater = async (layout: (parts: Record<Part, string>) => [string, string]) => {
+    const made = (oldDays: number) => {
+      const old = new Authority('tests only: old', undefined, days(oldDays))
+      const young = new Authority('tests only: young', undefined, days(50))
+      const between = new Authority('tests only: between', young, days(40))
+      const { cert, key } = between.issue({ ...days(30), names: ['127.0.0.1'] })
+      const [more, ca] = layout({
+        roots: old.cert + young.cert,
+        byYoung: between.cert,
+        byOld: between.signedBy(old, days(40)),
+        briefByOld: between.signedBy(old, days(oldDays)),
+        youngByOld: young.signedBy(old, days(40)),
+      })
+      return new Credentials({ cert: cert + more, key, ca })
+    }
+    // The same files when the old root has ended.
+    const refusal = await trialHandshake(made(-0.01), '127.0.0.1:1')
+    return [Math.round(made(2).time.leftMs / dayMs), refusal === undefined ? 'works' : 'fails']
+  }
+  const [ends, lasts] = [
+    [2, 'fails'],
+    [30, 'works'],
+  ]
+  t.deepEqual(await daysLeftAndLater((p) => [p.byOld + p.byYoung, p.roots]), ends)
+  t.deepEqual(await daysLeftAndLater((p) => [p.byYoung + p.byOld, p.roots]), lasts)
+  t.deepEqual(await daysLeftAndLater((p) => [p.briefByOld + p.byYoung, p.roots]), lasts)
+  t.deepEqual(await daysLeftAndLater((p) => ['', p.byOld + p.byYoung + p.roots]), ends)
+  t.deepEqual(await daysLeftAndLater((p) => [p.byYoung, p.briefByOld + p.roots]), ends)
+  t.deepEqual(await daysLeftAndLater((p) => [p.byYoung, p.youngByOld + p.roots]), ends)
+  t.deepEqual(await daysLeftAndLater((p) => [p.byYoung + p.youngByOld, p.roots]), lasts)
+})
+
 test('the time of a certificate is that of the first authority to end which it cannot do without', (t) => {
-  const days = (count: number): { notAfter: Date } => ({ notAfter: new Date(Date.now() + count * dayMs) })
   const root = new Authority('tests only: root', undefined, days(9))
   const between = new Authority('tests only: between', root, days(5))
   const unused = new Authority('tests only: unused', undefined, days(1))
@@ -333,10 +369,13 @@ test('no key is ever part of a message, whatever was passed for its path', (t) =
     const error = t.throws(() => new Credentials({ ...good, key }), { code: 'BAD_OPTION' })
     t.false(`${error.stack} ${String(error.cause)}`.includes(body.slice(0, 20)))
   }
+  const jwk = JSON.stringify(createPrivateKey(good.key).export({ format: 'jwk' }))
+  const quoted = `"${Buffer.from(good.key).toString('base64')}"`
   for (const name of ['cert', 'ca'])
-    t.throws(() => new Credentials({ ...good, [name]: body }), {
-      message: new RegExp(`^option tls.${name}: the file cannot be read \\(E[A-Z]+\\)$`),
-    })
+    for (const key of [body, `\n${body}`, Buffer.from(body, 'base64').toString('hex'), jwk, quoted])
+      t.throws(() => new Credentials({ ...good, [name]: key }), {
+        message: new RegExp(`^option tls.${name}: the file cannot be read \\(E[A-Z]+\\)$`),
+      })
   // As in a secret of Kubernetes.
   const encoded = Buffer.from(good.key + good.cert).toString('base64')
   for (const name of ['cert', 'key', 'ca'])

@@ -132,6 +132,12 @@ export class Authority {
     this.cert = certificate({ commonName, publicKey }, by, options.mayIssue ?? true, options)
   }
 
+  /** A second certificate for the same name and key. */
+  signedBy(other: Authority, options: CertificateOptions = {}): string {
+    const own = { commonName: this.#commonName, publicKey: createPublicKey(this.#privateKey) }
+    return certificate(own, { commonName: other.#commonName, privateKey: other.#privateKey }, true, options)
+  }
+
   /** As the option `tls` takes it, with this authority as `ca`. */
   issue(options: CertificateOptions = {}): Pem {
     const { privateKey, publicKey } = newKeys(options)
