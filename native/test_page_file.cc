@@ -57,6 +57,21 @@ TEST(DatabasesShareTheLimitOfMemoryAndARestoreKeepsIt) {
   CHECK(problem == nullptr && one.Image() == image);
 }
 
+TEST(APartOfACheckpointWritesAMegabyteAtMost) {
+  for (const int rows : {250, 251, 252, 253, 254, 255, 256, 257, 1000}) {  // some end just behind a part
+    const TestPageFile pages(0);
+    const TestNode node(pages);
+    Insert(node, *node.Connect(), rows);
+    const std::string image = node.Image();
+    for (vfs::Progress progress = vfs::Progress::kMore; progress != vfs::Progress::kDone;) {
+      const uint64_t before = node->PagesOnDisk();
+      progress = node->CheckpointPart(4096);
+      CHECK(node->PagesOnDisk() - before <= 257);
+    }
+    CHECK(InMemory(node) == 1 && node.Image() == image);
+  }
+}
+
 TEST(BesideAReaderTheLogGoesToTheDisk) {
   const TestPageFile pages(0);
   const TestNode node(pages);
@@ -64,7 +79,7 @@ TEST(BesideAReaderTheLogGoesToTheDisk) {
   Insert(node, *writer, 100);
   CHECK(Exec(*reader, "BEGIN").empty() && Query(*reader, "SELECT sum(n) FROM t") == "100\n");
   Insert(node, *writer, 500);
-  CHECK(node->CheckpointPart(4096) == vfs::Progress::kReaders);
+  while (node->FramesToPageOut() > 0) CHECK(node->CheckpointPart(4096) == vfs::Progress::kReaders);
   CHECK(InMemory(node) < 10);
   CHECK(Query(*reader, "SELECT sum(n) FROM t") == "100\n");
   CHECK(Query(*writer, "SELECT sum(n) FROM t") == "600\n");

@@ -12,6 +12,8 @@ namespace vfs {
 using wal::GetBigEndian32;
 using wal::IndexHeader;
 
+constexpr uint32_t kPageOutWritesMin = 256;
+
 // A reader of a view that ends at frame M looks for the newest version of a page among the frames up to M, except those
 // that had been moved when it began, and then among the main pages. So frames up to the end of every view in use may be
 // moved at any time: who began before finds them in the log, who begins later finds them in the main pages, and an image
@@ -63,11 +65,14 @@ void Database::PageOut(uint32_t frames_max) {
   assert(paged_out_ >= backfilled_);
   // One more: the last frame is moved beyond the checkpoint's part.
   const uint64_t until = std::min<uint64_t>(pub_.max_frame, uint64_t{paged_out_} + frames_max + 1);
-  for (; paged_out_ < until; paged_out_++) {
+  // To write one takes as long as to move sixteen and more. Not the last one alone: Backfill does not ask again for that.
+  const uint32_t writes_max = std::max(kPageOutWritesMin, frames_max / 16);
+  for (uint32_t writes = 0; paged_out_ < until && (writes < writes_max || paged_out_ + 1 == pub_.max_frame); paged_out_++) {
     Frame& frame = frames_[paged_out_];
     const uint32_t number = GetBigEndian32(frame.header);
     if (frame.page == kNoPage || number == 1 || FindFrame(number, pub_.max_frame) != paged_out_ + 1) continue;
     frame.page = store_->PageOut(frame.page);
+    writes += IsOnDisk(frame.page);
   }
 }
 
@@ -156,9 +161,10 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   if (spec_.max_frame == 0) return Progress::kDone;
   if (applying_) return Progress::kSpeculative;
   if (options_.page_file != nullptr) PageOut(frames_max);
+  const uint32_t movable = options_.page_file == nullptr ? frames_max : std::min(frames_max, paged_out_ - backfilled_);
   const uint32_t limit = Backfillable();
-  const bool reaches = limit - backfilled_ <= frames_max;
-  const uint32_t until = reaches ? limit : backfilled_ + frames_max;
+  const bool reaches = limit - backfilled_ <= movable;
+  const uint32_t until = reaches ? limit : backfilled_ + movable;
   if (until > backfilled_) {
     Backfill(until);
     // Readers take the first before they look into the log, and writers of the header the second before it.

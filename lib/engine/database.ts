@@ -87,6 +87,8 @@ const shrunkPagesMin = 1024
 
 /** Commands are encoded into slabs of this size; a larger one gets its own memory. */
 const commandSlabBytes = 256 * 1024
+/** What an idle connection takes, about. */
+const connectionBytes = 150 * 1024
 
 /** The one that is being filled, for all databases: one each would stay for ever, and a few bytes in the log's cache keep a whole one. */
 interface CommandSlab {
@@ -356,6 +358,7 @@ export class Database {
     }
     const connection: Connection = new Connection(native as NativeConnection, this.#cacheBudget, () => {
       this.#connections.delete(connection)
+      this.#reclaimer.freed(connectionBytes)
       if (this.#connections.size === 0) this.#native.endSharing()
     })
     this.#connections.add(connection)
@@ -556,6 +559,11 @@ export class Database {
   /** Those of `livePages` that are in the page file. */
   get pagesOnDisk(): number {
     return this.#native.pagesOnDisk()
+  }
+
+  /** Pages come faster than checkpoints have taken them to the page file, of which each writes a megabyte: more should wait. */
+  get outrunsPageFile(): boolean {
+    return this.#pageOutFramesMin < Infinity && this.#native.framesToPageOut() > checkpointPartFrames
   }
 
   /**

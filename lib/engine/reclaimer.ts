@@ -57,7 +57,14 @@ export class Reclaimer {
     if (bytes >= largeBytesMin) this.#largeAtMs = performance.now()
     else this.#young += bytes
     if (this.#isCollectionDue) this.#collect()
-    if (this.#moved >= movedBytesMin && this.#timer === undefined) this.#lookLater()
+    this.#lookIfWorthIt()
+  }
+
+  /** A connection has left about so much to the allocator. That is no write, and disturbs no quiet. */
+  freed(bytes: number): void {
+    this.#moved += bytes
+    this.#movedAtLook += bytes
+    this.#lookIfWorthIt()
   }
 
   stop(): void {
@@ -70,6 +77,10 @@ export class Reclaimer {
     const nowMs = performance.now()
     if (nowMs - this.#largeAtMs < markingMs) return false
     return this.#young >= youngBytesMax || nowMs - this.#collectedAtMs >= collectionPauseMs
+  }
+
+  #lookIfWorthIt(): void {
+    if (this.#moved >= movedBytesMin && this.#timer === undefined) this.#lookLater()
   }
 
   #lookLater(): void {

@@ -74,7 +74,12 @@ export class Checkpointer {
     this.#checkpointAt = Math.min(this.#checkpointAt, frames + this.#limits.checkpointFrames)
     if (frames < this.#checkpointAt) return true
     const isBehind = frames > this.#checkpointAt + framesPerCheckpointPart
-    switch (this.#lane.database.checkpoint()) {
+    const progress = this.#lane.database.checkpoint()
+    if (this.#lane.database.outrunsPageFile) {
+      this.#lane.advanceLater()
+      return false
+    }
+    switch (progress) {
       case 'done':
         this.#onLogEmpty()
         return true

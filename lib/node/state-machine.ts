@@ -107,7 +107,8 @@ export class StateMachine {
     for (; database.walFrames >= this.#checkpointFrames; frames -= framesPerCheckpointPart) {
       const progress = this.#checkpoint(database)
       // Beside readers it only frees what they do not see, and must keep up with what comes.
-      if (progress !== 'more' && (progress !== 'readers' || frames <= 0)) return
+      const isBehind = progress === 'readers' && (frames > 0 || database.outrunsPageFile)
+      if (progress !== 'more' && !isBehind) return
       await new Promise(setImmediate)
     }
   }

@@ -107,3 +107,15 @@ test.serial('large buffers bring no collection about, and put off that of small 
   move(2100, 1)
   t.deepEqual(collectedAtMs, [2100])
 })
+
+test.serial('memory is given back after many connections have ended, also while more do', (t) => {
+  const timers = takeTime(t)
+  let trims = 0
+  const reclaimer = new Reclaimer(() => (trims += 1))
+  reclaimer.freed(15 * MiB)
+  t.is(timers.length, 0)
+  reclaimer.freed(MiB)
+  reclaimer.freed(MiB)
+  timers.pop()!()
+  t.is(trims, 1)
+})
