@@ -9,12 +9,14 @@ export const turnBytesMax = 1024 * 1024
 
 export class TurnwiseCrc {
   readonly #crc32: Crc32
+  readonly #onNextTurn: (() => void) | undefined
   /** Of everything that was added. Set, it is that of what comes before the next. */
   value = 0
   #inThisTurn = 0
 
-  constructor(crc32: Crc32) {
+  constructor(crc32: Crc32, onNextTurn?: () => void) {
     this.#crc32 = crc32
+    this.#onNextTurn = onNextTurn
   }
 
   /** The bytes must not change until it resolves. */
@@ -23,6 +25,7 @@ export class TurnwiseCrc {
       if (this.#inThisTurn === turnBytesMax) {
         await new Promise((resolve) => setImmediate(resolve))
         this.#inThisTurn = 0
+        this.#onNextTurn?.()
       }
       const until = Math.min(at + turnBytesMax - this.#inThisTurn, end)
       this.value = this.#crc32(bytes, at, until, this.value)

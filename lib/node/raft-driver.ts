@@ -47,7 +47,7 @@ import { RaftReport, type NodeEvent } from './raft-report.js'
 import { RaftRequests } from './raft-requests.js'
 import { Replay } from './replay.js'
 import { leadershipLost, noRoomForPages, noRoomToLead, notLeader } from './request-failures.js'
-import { Sender } from './sender.js'
+import { Sender, signOfLife } from './sender.js'
 import { SnapshotKeeper } from './snapshot-keeper.js'
 import type { StateMachine } from './state-machine.js'
 import { Succession } from './succession.js'
@@ -283,7 +283,7 @@ export class RaftDriver implements Replicator {
       transport,
       directory,
       readBytesMax: limits.appendBytesMax,
-      takesLargeSnapshots: (to) => this.#raft.progress().some(({ id, mayBeC }) => id === to && !mayBeC),
+      isOurs: (to) => this.#raft.progress().some(({ id, mayBeC }) => id === to && !mayBeC),
       onUnreachable: (to) => this.onUnreachable(to),
       onUnread: (to) => this.#succession.ifUnread(to),
       onWarning: this.#options.onWarning,
@@ -370,8 +370,7 @@ export class RaftDriver implements Replicator {
    * this we would campaign against a leader that is busy with us, and it would step down for want of our answers.
    */
   onArriving(from: ServerId, address: string, term: Term): void {
-    const heartbeat: Message = { type: 'appendEntries', term, prev: { index: 0, term: 0 }, commitIndex: 0, entries: [] }
-    this.onMessage(from, address, heartbeat)
+    this.onMessage(from, address, signOfLife(term))
   }
 
   /** Afterwards the core is told nothing any more: it stays what it was, a leader too. */

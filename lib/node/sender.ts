@@ -14,13 +14,13 @@ import type { OpenedDirectory } from '../storage/open.js'
 export interface SenderOptions {
   readonly transport: Pick<Transport, 'send' | 'sendLarge' | 'sendSnapshot' | 'endSnapshots' | 'dropBacklogs'>
   readonly directory: {
-    readonly log: Pick<OpenedDirectory['log'], 'read'>
+    readonly log: Pick<OpenedDirectory['log'], 'read' | 'readSteps'>
     readonly snapshots: Pick<OpenedDirectory['snapshots'], 'openNewest'>
   }
   /** Bytes read from the log at a time; one larger entry is read alone. */
   readonly readBytesMax: number
-  /** Whether a member takes snapshots beyond `payloadBytesMax`. Ours do, C dqlite's close the connection. */
-  readonly takesLargeSnapshots: (to: ServerId) => boolean
+  /** It is known not to be one of C dqlite's, which close the connection at a snapshot beyond `payloadBytesMax`. */
+  readonly isOurs: (to: ServerId) => boolean
   readonly onUnreachable: (to: ServerId) => void
   /** A member cannot be helped, and why. Once per member and reason. */
   readonly onWarning: (text: string) => void
@@ -39,6 +39,8 @@ interface SlowPeer {
   /** What is sent last. */
   sent: Promise<void>
   waiting: number
+  /** What is being done for the entries at the head of the line; of a read, `readSteps` when that was looked at last. */
+  work: 'summing' | { readSteps: number } | undefined
 }
 
 export class Sender {
@@ -70,7 +72,7 @@ export class Sender {
     if (fast.length > 0) this.#options.transport.send(fast)
   }
 
-  /** Even heartbeats to that member wait for something that is read or summed. */
+  /** All but signs of life to that member wait for something that is read or summed. */
   isHeldUp(to: ServerId): boolean {
     return this.#slowPeers.has(to)
   }
@@ -89,12 +91,16 @@ export class Sender {
   }
 
   #sendSlowly(envelope: Envelope): void {
-    const peer = this.#slowPeers.getOrInsert(envelope.to, { sent: Promise.resolve(), waiting: 0 })
+    const peer = this.#slowPeers.getOrInsert(envelope.to, { sent: Promise.resolve(), waiting: 0, work: undefined })
     const { message } = envelope
-    if (peer.waiting >= emptyWaitingMax && message.type === 'appendEntries' && message.entries.length === 0) return
+    if (message.type === 'appendEntries' && message.entries.length === 0) {
+      if (this.#advances(peer) && this.#options.isOurs(envelope.to))
+        this.#options.transport.send([{ ...envelope, message: signOfLife(message.term) }])
+      if (peer.waiting >= emptyWaitingMax) return
+    }
     peer.waiting++
     peer.sent = peer.sent
-      .then(() => (this.#isGivenUp(envelope) ? undefined : this.#sendFromDisk(envelope)))
+      .then(() => (this.#isGivenUp(envelope) ? undefined : this.#sendFromDisk(envelope, peer)))
       .catch((error: unknown) => {
         if (error instanceof DqliteError && error.code === 'DISK_FAILED') {
           this.#warnUnread(envelope, error)
@@ -105,8 +111,20 @@ export class Sender {
         else this.#options.onUnreachable(envelope.to)
       })
       .finally(() => {
+        peer.work = undefined
         if (--peer.waiting === 0) this.#slowPeers.delete(envelope.to)
       })
+  }
+
+  /**
+   * A large entry takes seconds where turns are long, or the disk is slow. Without a word meanwhile its follower would campaign, and the
+   * next leader begin the same again. Not so behind a disk that does not answer: that silence is what makes us give way (decision 37).
+   */
+  #advances({ work }: SlowPeer): boolean {
+    if (typeof work !== 'object') return work === 'summing'
+    const before = work.readSteps
+    work.readSteps = this.#options.directory.log.readSteps
+    return work.readSteps > before
   }
 
   #isGivenUp({ message }: Envelope): boolean {
@@ -121,12 +139,14 @@ export class Sender {
     this.#options.onWarning(`the member at ${address} does not get what it needs from this one's disk: ${message}`)
   }
 
-  async #sendFromDisk(envelope: Envelope): Promise<void> {
+  async #sendFromDisk(envelope: Envelope, peer: SlowPeer): Promise<void> {
     const { message } = envelope
     if (message.type === 'installSnapshot') return this.#sendSnapshot(envelope, message)
     if (message.type !== 'appendEntries') return this.#options.transport.send([envelope])
+    peer.work = { readSteps: this.#options.directory.log.readSteps }
     const complete = { ...envelope, message: { ...message, entries: await this.#complete(message) } }
     if (this.#isGivenUp(envelope)) return
+    peer.work = 'summing'
     if (isLarge(message)) await this.#options.transport.sendLarge(complete)
     else this.#options.transport.send([complete])
   }
@@ -170,7 +190,7 @@ export class Sender {
 
   /** raft-wire §2: C members take 500 MiB. Sending more would end in a closed connection, again and again. */
   #checkSize({ to, address }: Envelope, index: Index, contentBytes: number): void {
-    if (contentBytes <= payloadBytesMax || this.#options.takesLargeSnapshots(to)) return
+    if (contentBytes <= payloadBytesMax || this.#options.isOurs(to)) return
     if (this.#refused.get(to) !== index) {
       this.#refused.set(to, index)
       this.#options.onWarning(
@@ -181,6 +201,15 @@ export class Sender {
     throw new DqliteError('NO_CONNECTION', `a snapshot of ${contentBytes} bytes is too large for ${address}`)
   }
 }
+
+/** Says only who leads, and is answered by a success that promises nothing: so it may overtake whatever else is said. */
+export const signOfLife = (term: Term): AppendEntries => ({
+  type: 'appendEntries',
+  term,
+  prev: { index: 0, term: 0 },
+  commitIndex: 0,
+  entries: [],
+})
 
 /** Cannot leave in this turn: must be fetched from disk, or summed. */
 function isSlow({ message }: Envelope): boolean {

@@ -142,12 +142,18 @@ export async function writeAll(file: DiskFile, bytes: Uint8Array, position: numb
 const readBytesMax = 8 * 1024 * 1024
 
 /** Fills the target as far as the file goes. */
-export async function readFully(file: DiskFile, target: Uint8Array, position: number): Promise<number> {
+export async function readFully(
+  file: DiskFile,
+  target: Uint8Array,
+  position: number,
+  onPiece?: () => void,
+): Promise<number> {
   let done = 0
   while (done < target.byteLength) {
     const n = await file.read(target.subarray(done, done + readBytesMax), position + done)
     if (n === 0) break
     done += n
+    onPiece?.()
   }
   return done
 }

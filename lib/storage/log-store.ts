@@ -39,6 +39,8 @@ export interface LogStore {
   readonly isFragmented: boolean
   /** That the disk has answered; a large entry takes many. */
   readonly writes: number
+  /** Grows while a read comes forward, however long all of it takes. */
+  readonly readSteps: number
 }
 
 /** Beyond it the log is fragmented. */
@@ -69,6 +71,7 @@ export class DiskLogStore implements LogStore {
   readonly #readers = new Map<Segment, number>()
   /** Under way. A truncation waits for them: it moves entries that stay to another file. */
   readonly #reads = new Set<Promise<unknown>>()
+  #readSteps = 0
   readonly #onWarning: (text: string) => void
   /** Contiguous, in order; open ones at the end. */
   #segments: Segment[]
@@ -116,6 +119,12 @@ export class DiskLogStore implements LogStore {
   get entries(): number {
     return this.#segments.reduce((sum, segment) => sum + segment.count, 0)
   }
+
+  get readSteps(): number {
+    return this.#readSteps
+  }
+
+  readonly #onReadStep = (): void => void this.#readSteps++
 
   get writes(): number {
     return this.#writer.writes
@@ -213,7 +222,7 @@ export class DiskLogStore implements LogStore {
     assert(last <= this.#lastIndex, `entry ${last} is not in the log`)
     if (last > this.#writer.durable) await this.#writer.drain()
     const entries: Entry[] = []
-    const crc = new TurnwiseCrc(crc32)
+    const crc = new TurnwiseCrc(crc32, this.#onReadStep)
     let bytes = 0
     for (let index = first; index <= last;) {
       const segment = this.#segmentOf(index)
@@ -372,7 +381,7 @@ export class DiskLogStore implements LogStore {
       const file = await this.#openForReading(segment)
       try {
         const bytes = Buffer.allocUnsafe(end - start)
-        const n = await readFully(file, bytes, start)
+        const n = await readFully(file, bytes, start, this.#onReadStep)
         if (n < bytes.byteLength)
           throw new DqliteError('DATA_CORRUPT', `${segment.name} ends at ${start + n}, before its last entry`)
         return bytes

@@ -3,6 +3,7 @@ import test from 'ava'
 import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
 import type { Node } from '../../lib/node/node.js'
+import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
 
 const limits = { heartbeatMs: 500, electionTimeoutMs: 3000 }
 
@@ -79,3 +80,34 @@ test.serial('a leader that was replaced while its loop was held says so', async 
 test.serial('a follower whose loop is held disturbs nobody', async (t) => {
   t.deepEqual(await hold({ of: [2], times: 9, heldMs: 9000 }), undisturbed)
 })
+
+test.serial(
+  'a leader that reads one entry for longer than an election timeout is not missed by who waits for it',
+  async (t) => {
+    const cluster = new VirtualCluster()
+    const wasLeaderless = await cluster.run(async () => {
+      let disk!: SlowDisk
+      const leader = await cluster.start(
+        1,
+        { limits: { ...limits, slowDiskMs: 1000, snapshotLogBytesMax: 2 ** 30 } },
+        (own) => (disk = own),
+      )
+      const follower = await cluster.start(2, { limits })
+      let isMissed = false
+      await cluster.do(async () => {
+        await using client = new Client({ ...cluster.reach, database: 'app', timeoutMs: 600_000 })
+        await client.exec('CREATE TABLE t AS SELECT zeroblob(70e6)')
+        await client.exec('CREATE TABLE u(a)')
+        // It has 8 MiB for each call.
+        disk.timing = { ...disk.timing, readMs: 1000 }
+        await client.add({ id: 2, address: addressOf(2), role: 'standby' })
+      })
+      await cluster.until(() => {
+        isMissed ||= follower.status.leader === undefined && follower.status.lastIndex > 0
+        return follower.status.lastIndex === leader.status.lastIndex
+      })
+      return isMissed
+    })
+    t.false(wasLeaderless)
+  },
+)

@@ -1,7 +1,7 @@
 import test from 'ava'
 
 import { DqliteError } from '../../lib/errors.js'
-import { Sender } from '../../lib/node/sender.js'
+import { Sender, signOfLife } from '../../lib/node/sender.js'
 import type { Entry, Envelope } from '../../lib/raft/types.js'
 
 const data = (index: number): Uint8Array => Buffer.alloc(16, index)
@@ -28,6 +28,7 @@ function setup(log: readonly Entry[] | Error, entriesPerRead: number, snapshotBy
   const snapshots: bigint[] = []
   const large: bigint[] = []
   const reads: [number, number][] = []
+  const progress = { readSteps: 0 }
   let endSnapshot: ((error: Error) => void) | undefined
   const sender = new Sender({
     transport: {
@@ -46,6 +47,9 @@ function setup(log: readonly Entry[] | Error, entriesPerRead: number, snapshotBy
     },
     directory: {
       log: {
+        get readSteps() {
+          return progress.readSteps
+        },
         read: async (first, last) => {
           reads.push([first, last])
           await new Promise(setImmediate)
@@ -62,13 +66,13 @@ function setup(log: readonly Entry[] | Error, entriesPerRead: number, snapshotBy
       },
     },
     readBytesMax: 1 << 20,
-    takesLargeSnapshots: (to) => to === 3n,
+    isOurs: (to) => to === 3n,
     onUnreachable: (to) => unreachable.push(to),
     onWarning: (text) => warnings.push(text),
     onUnread: () => undefined,
     onFailure: (error) => failures.push(error),
   })
-  return { sender, sent, unreachable, failures, warnings, snapshots, large, reads }
+  return { sender, sent, unreachable, failures, warnings, snapshots, large, reads, progress }
 }
 
 test('evicted entries are read back in pieces of any size, each once, whatever stands between them', async (t) => {
@@ -207,4 +211,23 @@ test('who leads no more sends nothing of that term that was being read, or waite
   sender.send(kept)
   while (sender.isHeldUp(2n) || sender.isHeldUp(3n)) await new Promise(setImmediate)
   t.deepEqual({ sent, snapshots, reads }, { sent: kept, snapshots: [], reads: [[1, 1]] })
+})
+
+test('behind entries that are read or summed a member of ours gets a sign of life for each heartbeat, while that advances', async (t) => {
+  const large: Entry = { ...stored(1), byteLength: 9 << 20 }
+  const { sender, sent, reads, progress } = setup([large], 9)
+  const beat = (): Envelope[] => {
+    sender.send([append(2n, []), append(3n, [])])
+    return sent.splice(0)
+  }
+  const sign = { ...append(3n, []), message: signOfLife(1) }
+  sender.send([2n, 3n].map((to) => append(to, [{ ...large, data: undefined } as Entry])))
+  while (reads.length < 2) await Promise.resolve()
+  t.deepEqual(beat(), [], 'the disk may hang')
+  progress.readSteps++
+  t.deepEqual(beat(), [sign])
+  t.deepEqual(beat(), [])
+  await new Promise(setImmediate)
+  t.deepEqual(beat(), [sign], 'it is being summed')
+  await sender.close()
 })
