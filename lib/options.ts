@@ -112,7 +112,7 @@ export const nodeOptions = {
     'bytes',
     1 * MiB,
     64 * GiB,
-    'Answers that clients have not taken and the values that their queries keep, all together; beyond, who has let more than 256 KiB wait longest is disconnected.',
+    'Answers that clients have not taken and the values that their queries keep, all together; beyond, who has let more than 256 KiB wait longest is disconnected. Batches may keep as much again until their commits.',
   ),
   transactionBytesMax: number(
     256 * MiB,

@@ -15,6 +15,8 @@
 
 namespace {
 
+constexpr size_t kUrgentJobsPerProcessor = 4;
+
 void DeleteContext(napi_env, void* data, void*) { delete static_cast<std::weak_ptr<EngineCore>*>(data); }
 
 }  // namespace
@@ -26,7 +28,8 @@ EngineCore::EngineCore(napi_env env, Environment* environment, const vfs::Option
       vfs(std::make_shared<vfs::Vfs>(options)),
       budget_ms(budget_ms),
       pool_(threads_max, processors),
-      compiling_pool_(threads_max, processors) {}
+      compiling_pool_(threads_max, processors),
+      urgent_jobs_max_(kUrgentJobsPerProcessor * processors) {}
 
 EngineCore::~EngineCore() {
   Stop();
@@ -71,7 +74,8 @@ napi_value EngineCore::RunOnWorker(Job described, Kind kind, Admission::Shape sh
 WorkerPool& EngineCore::PoolOf(Kind kind) {
   if (kind == Kind::kQuery) return pool_;
   if (kind == Kind::kCompiling) return compiling_pool_;
-  return kind == Kind::kUrgent ? urgent_pool_ : discard_pool_;
+  if (kind == Kind::kDiscarding) return discard_pool_;
+  return urgent_pool_.Jobs() < urgent_jobs_max_ ? urgent_pool_ : crowded_pool_;
 }
 
 bool EngineCore::Withdraw(engine::Connection* connection) {
@@ -124,6 +128,7 @@ void EngineCore::Stop() {
   pool_.Stop();
   compiling_pool_.Stop();
   urgent_pool_.Stop();
+  crowded_pool_.Stop();
   schema_pool->Stop();
   discard_pool_.Stop();
   if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();

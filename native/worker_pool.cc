@@ -67,6 +67,11 @@ std::function<void()> WorkerPool::Withdraw(const void* owner) {
   return job;
 }
 
+size_t WorkerPool::Jobs() {
+  const std::lock_guard guard(mutex_);
+  return running_ + jobs_.size();
+}
+
 WorkerPool::Next WorkerPool::NextJob() const {
   const Clock::time_point now = Clock::now();
   const auto wait_of = [&](Admission::Shape shape) { return std::max(admission_.EarliestStart(shape, now), now) - now; };
@@ -123,6 +128,7 @@ void WorkerPool::Run(size_t place, std::unique_lock<std::mutex>* lock) {
   std::function<void()> job = std::move(jobs_[place].job);
   const Admission::Ticket ticket = admission_.Start(jobs_[place].shape, Clock::now());
   jobs_.erase(jobs_.begin() + static_cast<ptrdiff_t>(place));
+  running_++;
   if (NeedsThread(NextJob())) Summon(lock);
   if (lock->owns_lock()) lock->unlock();
   // To ask is a system call.
@@ -132,6 +138,7 @@ void WorkerPool::Run(size_t place, std::unique_lock<std::mutex>* lock) {
   job = nullptr;
   const Clock::duration processor_time = used() - before;
   lock->lock();
+  running_--;
   admission_.End(ticket, processor_time);
 }
 

@@ -41,6 +41,7 @@ class WorkerPool {
   bool Submit(std::function<void()> job, const void* owner = nullptr, Admission::Shape shape = Admission::kNeverHeavy);
   // Takes back the job of `owner` if it has not started. Else the function is empty.
   std::function<void()> Withdraw(const void* owner);
+  size_t Jobs();  // that run or wait
   // Waits for running jobs, forgets queued ones, joins every thread. The owner interrupts what runs before. Final.
   void Stop();
 
@@ -75,6 +76,7 @@ class WorkerPool {
   bool is_watched_ = false;  // a thread waits for NextJob
   std::list<pthread_t> threads_;
   std::list<pthread_t> ended_;  // have left Work, not joined yet
+  size_t running_ = 0;
   size_t idle_ = 0;  // asleep, and no post is on its way for them
   bool stopping_ = false;
 };

@@ -9,10 +9,9 @@ import type { DatabaseHandle } from './database-handle.js'
 import { failures } from './request-failures.js'
 import { type Responder, tell } from './responder.js'
 import type { Client } from './handlers.js'
+import type { KeptAnswers } from './kept-answers.js'
 
-/** Answers of one batch, which are in memory until it is committed; one with more is rolled back. */
-const answerBytesMax = 64 * 1024 * 1024
-/** One with more waits, with the turn, for the commits before it: else each connection could have that much in memory. */
+/** A batch with more answers waits, with the turn, for the commits before it: else each connection could have that much in memory. */
 const pipelinedBytesMax = 64 * 1024
 
 /** Small answers are joined up to this: a socket that is given 100,000 of them one by one holds the loop for seconds. */
@@ -41,6 +40,9 @@ export class Batch implements Responder {
   readonly #body: Uint8Array
   readonly #answers: Uint8Array[] = []
   #answerBytes = 0
+  readonly #kept: KeptAnswers
+  /** Why it keeps no more: the statement is stopped, then all is undone. */
+  #tooBig: string | undefined
   /** The last of `#answers`, which are yet to be joined. */
   #loose = 0
   #looseBytes = 0
@@ -52,7 +54,14 @@ export class Batch implements Responder {
   #isStepping = false
   #isDue = false
 
-  constructor(client: Client, handle: DatabaseHandle, statements: BatchStatements, body: Uint8Array) {
+  constructor(
+    client: Client,
+    handle: DatabaseHandle,
+    statements: BatchStatements,
+    body: Uint8Array,
+    kept: KeptAnswers,
+  ) {
+    this.#kept = kept
     this.#client = client
     this.#handle = handle
     this.#count = statements.length
@@ -68,6 +77,10 @@ export class Batch implements Responder {
     return this.isInBatch && this.#answerBytes + bytes <= pipelinedBytesMax
   }
 
+  get hasHadEnough(): boolean {
+    return this.#tooBig !== undefined
+  }
+
   get mustFinish(): boolean {
     return this.#stage === 'commit' || this.#stage === 'rollback'
   }
@@ -77,6 +90,7 @@ export class Batch implements Responder {
       this.#client.failure(errorKinds.SQLITE_ERROR.wire, 'a batch needs a statement')
       return
     }
+    this.#client.onGone = () => this.#forgetAnswers()
     this.#step()
   }
 
@@ -147,10 +161,7 @@ export class Batch implements Responder {
       case 'statements':
         if (message[typeOffset] === responseCodes.empty) return this.#refuse(() => this.#client.answer(message))
         this.#keep(message)
-        if (this.#answerBytes > answerBytesMax) {
-          const text = `the answers of the batch take more than ${answerBytesMax} bytes`
-          return this.#refuse(() => this.#client.failure(errorKinds.TOO_BIG.wire, text))
-        }
+        if (this.hasHadEnough) return this.#refuse(() => this.#client.failure(errorKinds.TOO_BIG.wire, this.#tooBig!))
         this.#next++
         if (this.#next === this.#count) this.#stage = 'commit'
         break
@@ -201,17 +212,20 @@ export class Batch implements Responder {
     return true
   }
 
-  /** Beyond the limit nothing is kept: the statement ends, then all is undone. */
   #keep(message: Uint8Array): void {
+    if (this.hasHadEnough) return
     this.#answerBytes += message.byteLength
-    if (this.#answerBytes > answerBytesMax) {
-      this.#answers.length = 0
-      return
-    }
+    this.#tooBig = this.#kept.add(message.byteLength, this.#answerBytes)
+    if (this.#tooBig !== undefined) return this.#forgetAnswers()
     if (this.#looseBytes + message.byteLength > joinedBytesMax) this.#join()
     this.#answers.push(message)
     this.#loose++
     this.#looseBytes += message.byteLength
+  }
+
+  #forgetAnswers(): void {
+    this.#kept.release(this.#answerBytes)
+    this.#answers.length = this.#answerBytes = 0
   }
 
   #join(): void {
@@ -223,7 +237,7 @@ export class Batch implements Responder {
   // ---------------------------------------------------------------------------------------------- the end
 
   #refuse(tell: () => void): void {
-    this.#answers.length = 0
+    this.#forgetAnswers()
     this.#refusal = tell
     this.#stage = 'rollback'
     this.#step()
@@ -231,13 +245,18 @@ export class Batch implements Responder {
 
   #conclude(tell: () => void): void {
     this.#stage = 'over'
-    tell()
+    try {
+      tell()
+    } finally {
+      this.#forgetAnswers()
+    }
   }
 
   /** All at once: they are in memory anyway, and what a socket keeps has a limit for all clients. The last is the answer. */
   #send(): void {
     this.#join()
-    for (const message of this.#answers.slice(0, -1)) this.#client.part(message, () => undefined)
-    this.#client.answer(this.#answers.at(-1)!)
+    const answers = this.#answers.splice(0) // a part may end the connection
+    for (const message of answers.slice(0, -1)) this.#client.part(message, () => undefined)
+    this.#client.answer(answers.at(-1)!)
   }
 }

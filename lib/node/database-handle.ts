@@ -609,7 +609,7 @@ export class DatabaseHandle {
         this.#onWorker = true
         return true
       case 'part':
-        if (this.#interrupted) {
+        if (this.#interrupted || this.#responder!.hasHadEnough === true) {
           this.#stop()
           return false
         }

@@ -9,13 +9,14 @@ import type { NodeLimits } from '../options.js'
 import { ClientLine } from './client-line.js'
 import { DatabaseHandle } from './database-handle.js'
 import type { Drain } from './drain.js'
+import { KeptAnswers } from './kept-answers.js'
 import { Lane, type LaneOptions } from './lane.js'
 import { notLeader } from './request-failures.js'
 import type { Readers } from './state-machine.js'
 
 export interface ExecutorOptions extends LaneOptions {
   readonly drain: Drain
-  readonly limits: LaneOptions['limits'] & Pick<NodeLimits, 'statementsMax' | 'rowsBatchBytes'>
+  readonly limits: LaneOptions['limits'] & Pick<NodeLimits, 'statementsMax' | 'rowsBatchBytes' | 'outgoingBytesMax'>
   /** False: every statement runs on the loop, however long it takes, so that a simulation replays. */
   readonly usesWorkers?: boolean
 }
@@ -34,6 +35,7 @@ export class Executor implements Readers {
   /** The batch that is being produced on the loop; copied out before anything else runs. */
   readonly rows: RowsBuffer
   readonly usesWorkers: boolean
+  readonly keptAnswers: KeptAnswers
   readonly #options: ExecutorOptions
   readonly #lanes = new Map<string, Lane>()
   readonly #workerRows: RowsBuffer[] = []
@@ -48,6 +50,7 @@ export class Executor implements Readers {
     this.drain = options.drain
     this.drain.onStart = () => this.#handles.forEach((handle) => handle.reclaimTransactions())
     this.usesWorkers = options.usesWorkers ?? true
+    this.keptAnswers = new KeptAnswers(options.limits.outgoingBytesMax)
     this.rows = new RowsBuffer(options.limits.rowsBatchBytes)
     options.replicator.onLeadershipLost(() => this.#onLeadershipLost())
     this.#tidyLater()

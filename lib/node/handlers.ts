@@ -144,7 +144,8 @@ export class Handlers {
       }
       case 'batch': {
         const handle = this.#leaderHandle(client, request.databaseId === 0n)
-        if (handle !== undefined) new Batch(client, handle, request.statements, body).start()
+        if (handle !== undefined)
+          new Batch(client, handle, request.statements, body, this.#executor.keptAnswers).start()
         return
       }
       case 'position':
@@ -296,7 +297,11 @@ export class Handlers {
       stopWaiting()
       const { tip } = lane
       const tell: Release = (error) => (error ? client.fail(error) : client.answer(encodeResponse.version(tip)))
-      this.#replicator.hold(tip, later(client, tell))
+      // Thousands may wait for the same commit: they are told in the clients' share of the loop.
+      this.#replicator.hold(
+        tip,
+        later(client, (error) => client.later(later(client, () => tell(error)))),
+      )
     }
     const timer = setTimeout(answer, Math.min(waitMs, watchMsMax))
     if (lane.tip !== version || waitMs === 0) return answer()

@@ -16,6 +16,8 @@ export interface Responder {
    * themselves, with the writer's turn. A failure waits itself.
    */
   holdsAnswer?(bytes: number): boolean
+  /** The request will fail whatever its statement yields: that is stopped at its next batch of rows. */
+  readonly hasHadEnough?: boolean
   /** It ends a transaction that its client does not know of, and so would never end: INTERRUPT comes after it. */
   readonly mustFinish?: boolean
   /** However far it has come, its client can take all of it to the next leader. */

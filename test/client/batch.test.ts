@@ -124,6 +124,14 @@ test('a batch of thousands of statements, and one with large answers', async (t)
   t.is((await db.query("SELECT * FROM k WHERE v = 'gone'")).length, 0)
 })
 
+test('a query of a batch that has no end is stopped at the limit of its answers', async (t) => {
+  const db = await open(t)
+  const endless = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT zeroblob(30000) FROM n'
+  await t.throwsAsync(db.batch(["INSERT INTO k (v) VALUES ('gone')", endless]), { code: 'TOO_BIG' })
+  await db.exec("INSERT INTO k (v) VALUES ('next')")
+  t.deepEqual(await db.query('SELECT v FROM k'), [{ v: 'next' }])
+})
+
 test('a value that the policy refuses is an error that says that the batch is committed', async (t) => {
   const db = await open(t)
   const error = await t.throwsAsync(db.batch(['INSERT INTO k (v) VALUES (1)', 'SELECT 9007199254740993', 'SELECT 1']), {

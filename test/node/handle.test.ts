@@ -3,12 +3,16 @@
  * point, which is luck for a client.
  */
 import test, { type ExecutionContext } from 'ava'
+import { mock } from 'node:test'
 import { setImmediate as turn } from 'node:timers/promises'
+import { connect } from '../../lib/client/client.js'
 import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
 import { DqliteError } from '../../lib/errors.js'
+import { dial as dialTcp, type Dial } from '../../lib/network/dial.js'
 import { Batch } from '../../lib/node/batch.js'
 import type { DatabaseHandle } from '../../lib/node/database-handle.js'
 import type { Client } from '../../lib/node/handlers.js'
+import { KeptAnswers } from '../../lib/node/kept-answers.js'
 import { StateMachine } from '../../lib/node/state-machine.js'
 import { Request, send } from '../support/handle-request.js'
 import { startServer, until, WireClient } from '../support/wire.js'
@@ -21,7 +25,7 @@ const numbers = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c 
 function sendBatch(handle: DatabaseHandle, ...texts: string[]): Request {
   const request = new Request()
   const statements = texts.map((sql) => ({ isQuery: false, sql: Buffer.from(sql), params: 0, paramsBytes: 0 }))
-  new Batch(request as unknown as Client, handle, statements, none).start()
+  new Batch(request as unknown as Client, handle, statements, none, new KeptAnswers(Infinity)).start()
   return request
 }
 
@@ -704,4 +708,26 @@ test('the connections that a new leader has opened before it applies a deletion 
   await turn()
   t.is(await exec(executor.open('test'), 'CREATE TABLE a(y)'), 'ok')
   t.deepEqual(next.server.internalErrors, [])
+})
+
+test('the answers that batches of all databases keep have a limit, which is free again however one ends', async (t) => {
+  const server = await startServer({ outgoingBytesMax: 1024 * 1024 })
+  t.teardown(() => server.close())
+  const large = 'SELECT zeroblob(2000000)'
+  const endless = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c'
+  const dial: Dial = (_, options) => dialTcp(`127.0.0.1:${server.port}`, options)
+  const connectTo = (database: string) => connect({ addresses: [server.replicator.address], database, dial })
+  await using other = await connectTo('other')
+  await other.batch([large]) // alone it may have more
+  await t.throwsAsync(other.batch([large, 'nonsense']), { message: /syntax error/ })
+  const keeper = await connectTo('keeper')
+  const added = mock.method(server.executor.keptAnswers, 'add')
+  const kept = t.throwsAsync(keeper.batch([large, endless]))
+  await until(() => added.mock.calls.some(({ arguments: [, own] }) => own > 2_000_000))
+  await t.throwsAsync(other.batch([large]), { code: 'TOO_BIG', message: /too big for now.*outgoingBytesMax/ })
+  await other.batch(['SELECT zeroblob(200000)'])
+  await keeper.close({ timeoutMs: 1 })
+  await kept
+  await until(() => server.ends.size === 1)
+  await other.batch([large])
 })
