@@ -89,14 +89,16 @@ test.serial(
       let disk!: SlowDisk
       const leader = await cluster.start(
         1,
-        { limits: { ...limits, slowDiskMs: 1000, snapshotLogBytesMax: 2 ** 30 } },
+        { limits: { ...limits, slowDiskMs: 1000, snapshotLogBytesMax: 2 ** 30, logCacheBytesMax: 2 ** 20 } },
         (own) => (disk = own),
       )
       const follower = await cluster.start(2, { limits })
       let isMissed = false
       await cluster.do(async () => {
-        await using client = new Client({ ...cluster.reach, database: 'app', timeoutMs: 600_000 })
-        await client.exec('CREATE TABLE t AS SELECT zeroblob(70e6)')
+        await using client = new Client({ ...cluster.reach, database: 'app' })
+        // Short values: a long one would need a worker, which knows no virtual time.
+        const numbers = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1400)'
+        await client.exec(`CREATE TABLE t AS ${numbers} SELECT zeroblob(5e4) FROM n`)
         await client.exec('CREATE TABLE u(a)')
         // It has 8 MiB for each call.
         disk.timing = { ...disk.timing, readMs: 1000 }
