@@ -16,7 +16,7 @@ import { repairDirectory } from '../storage/treatment.js'
 import type { ClusterFlags } from './cluster-flags.js'
 import { warnOfRootsFiles, writeProtectedIn } from './file-owners.js'
 import { memberId, wholeNumber } from './flag-values.js'
-import { plainJson, say, sayTable } from './output.js'
+import { plainJson, say, sayTable, tell } from './output.js'
 
 export interface DoctorFlags extends ClusterFlags {
   readonly id?: string
@@ -45,7 +45,8 @@ async function doctorDirectory(dir: string, { id, repair, json }: DoctorFlags): 
   if (dir === '') throw new DqliteError('BAD_OPTION', 'the data directory is ""; it must not be empty')
   const options = { ...(await ownerOf(dir)), ...(id !== undefined && { id: await ownId(dir, id) }) }
   const onRejoin = (): Promise<void> => renewIdentity(dir)
-  const done = repair === true ? await repairDirectory(dir, { ...options, onRejoin }) : undefined
+  const onWarning = (text: string): void => tell(`warning: ${text}`)
+  const done = repair === true ? await repairDirectory(dir, { ...options, onRejoin, onWarning }) : undefined
   // Now: the second look may fail.
   if (repair === true && json !== true) say(`repair: ${done ?? 'nothing was done'}\n`)
   // A repair may have made it the directory of another member.

@@ -67,7 +67,8 @@ export async function restoreFile(
   const { source, byteLength, sha256, plan } = await orAborted(readSource(file, flags.sha256, functions), signal)
   try {
     const asked = await clientFromFlags(flags)
-    await asked.metrics({ signal }).finally(() => asked.close()) // a dead cluster is noticed within --timeout
+    // A dead cluster is noticed within --timeout. Ctrl-C has words of its own.
+    await asked.metrics({ signal }).finally(() => asked.close().then(() => signal.throwIfAborted()))
     const client = await clientFromFlags(flags, { database, timeoutMs: callMs, sessionsMax: 1 })
     try {
       await copy(source, plan, client, {

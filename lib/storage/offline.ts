@@ -7,6 +7,7 @@ import path from 'node:path'
 import {
   batchHeaderBytes,
   batchPreambleBytes,
+  catchUpFileName,
   closedSegmentName,
   clustersAmong,
   lastCopyHint,
@@ -44,7 +45,7 @@ import { describeAnew, writeMeta } from './lost-meta.js'
 import { unmark } from './member-mark.js'
 import { giveBack, refuseOtherWriter, takeLock } from './open.js'
 import { type Findings, readDirectory } from './recovery.js'
-import { endRefetch } from './refetch.js'
+import { endRefetch, furthest, writeBound } from './refetch.js'
 import { Repair } from './repair.js'
 
 /** For `lastEntry` and `recover`. */
@@ -231,7 +232,14 @@ export async function recover(
       throw diskFailed(`remove the member's mark in ${dir}`, cause)
     })
     const { divergedAt } = findings
-    if (divergedAt !== undefined) await cutBefore({ disk, dir, onWarning }, findings, divergedAt)
+    if (divergedAt !== undefined) {
+      // Should this be given up half-way, the member has lost entries that it has acknowledged to its old cluster (decision 14).
+      const forgotten = furthest({ term: highestSeen(findings), index: findings.next - 1 }, findings.forgotten)
+      await writeBound(disk, dir, forgotten).catch((cause: unknown) => {
+        throw diskFailed(`write ${catchUpFileName}`, cause)
+      })
+      await cutBefore({ disk, dir, onWarning }, findings, divergedAt)
+    }
     const index = divergedAt ?? findings.next
     const name = closedSegmentName(index, index)
     await writeNew(disk, dir, name, [encodeSegment(configuration)]).catch((cause: unknown) => {
@@ -240,7 +248,7 @@ export async function recover(
     // Not earlier: the new members would start in an old term.
     if (described !== undefined) await writeMeta(place, described)
     // The configuration that was written makes this log the whole truth.
-    if (findings.forgotten !== undefined) await endRefetch(disk, dir)
+    if (findings.forgotten !== undefined || divergedAt !== undefined) await endRefetch(disk, dir)
     const rest = new Repair({ disk, dir, onWarning })
     endLeavingOut(rest, findings.leftOut, members)
     await rest.run()
@@ -409,12 +417,15 @@ async function mustBeData(disk: Disk, dir: string): Promise<readonly string[]> {
  * election, in the term that it finds (raft-wire §6.3), and may not write entries into one in which somebody else did.
  */
 function nextEpoch(dir: string, findings: Findings): Term {
-  const highest = Math.max(findings.metadata.term, highestTerm(findings), findings.forgotten?.term ?? 0)
+  const highest = highestSeen(findings)
   const term = (epochOf(highest) + 1) * termsPerEpoch
   if (term > termMax)
     throw new DqliteError('DATA_CORRUPT', `${dir} has term ${highest}, too high for a recovery: restore a backup`)
   return term
 }
+
+const highestSeen = (findings: Findings): Term =>
+  Math.max(findings.metadata.term, highestTerm(findings), findings.forgotten?.term ?? 0)
 
 /** Also the end of a lost vote. */
 async function saveMetadata(disk: Disk, dir: string, { metadata, metadataSlots }: Findings, term: Term): Promise<void> {

@@ -189,7 +189,7 @@ export const findingOf = (refusal: Error): string =>
   asSentence((refusal.cause instanceof DqliteError ? refusal.cause : refusal).message)
 
 /** The bound from `before` is of no later term. */
-const furthest = (bound: EntryId, before: EntryId | undefined): EntryId =>
+export const furthest = (bound: EntryId, before: EntryId | undefined): EntryId =>
   before?.term === bound.term && before.index > bound.index ? before : bound
 
 function newestConfiguration({ segments, snapshots, withoutContent }: Examination): SegmentReport['configuration'] {

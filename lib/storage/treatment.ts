@@ -25,6 +25,8 @@ import { reserveFileName } from './room.js'
 export interface RepairOptions extends DiagnosisOptions {
   /** Called before a repair that makes room for another member: what else is in the directory must not name the old one. */
   readonly onRejoin?: () => Promise<void>
+  /** What a start would have warned of: what was cut off, and whether a copy of it could be kept. */
+  readonly onWarning?: (text: string) => void
 }
 
 /**
@@ -41,8 +43,8 @@ export async function repairDirectory(dir: string, options: RepairOptions = {}):
     const names = await disk.list(dir)
     const { verdict, repair } = judge(dir, found, names, options)
     const { refusal: cause, content } = found
-    // What it warns of, the diagnosis has said.
-    const read = { disk, dir, autoRecovery: true, logCacheBytesMax: 0, onWarning: (): void => undefined }
+    const { onWarning = () => undefined } = options
+    const read = { disk, dir, autoRecovery: true, logCacheBytesMax: 0, onWarning }
     switch (verdict) {
       case 'startRepairs': {
         hasChanged = true

@@ -173,11 +173,14 @@ for (const [where, index, from] of [
     const tool = (disk: FaultyDisk) => recover(dir, servers.slice(0, 2), { disk, isForced: true })
     const original = await diverged(index, from)
     const { data } = (await found(await killed(from, index - (from === undefined ? 2 : 101))))!
+    const last = from === undefined ? 13 : 112
     t.is(await found(original), undefined)
     for await (const disk of interrupted(original, tool)) {
       const files = disk.paths().join(' ')
       const now = await found(disk)
       if (now !== undefined) t.deepEqual(now.data, data, files)
+      // Among its old members it must not pass for one that has all which it has acknowledged.
+      if (now?.members.includes(3n) === true) t.true(now.forgotten?.index === last && now.forgotten.term >= 3, files)
       await tool(disk)
       disk.crash()
       t.like(await found(disk), { data, members: [1n, 2n], leftOut: [3n] }, files)
@@ -296,4 +299,17 @@ test('who waits for lost entries is not told to start after an interrupted recov
   t.like(await diagnoseDirectory(dir, { disk }), { verdict: 'catchingUp' })
   await (await disk.open(`${dir}/tmp-recovering`, 'create')).close()
   t.regex((await diagnoseDirectory(dir, { disk })).advice, /run it again.*Do not start it/)
+})
+
+test('a repair tells what it cuts off, and that no copy of it could be kept', async (t) => {
+  const warningsOf = async (isFull: boolean): Promise<string> => {
+    const disk = await withWholeLog['a torn write']()
+    if (isFull)
+      disk.fault = ({ kind, path: file }) => (kind === 'create' && file.includes('corrupt') ? 'ENOSPC' : undefined)
+    const warnings: string[] = []
+    await repairDirectory(dir, { disk, onWarning: (text) => warnings.push(text) })
+    return warnings.join('\n')
+  }
+  t.regex(await warningsOf(false), /open-\d/)
+  t.regex(await warningsOf(true), /ENOSPC/)
 })
