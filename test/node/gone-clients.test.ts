@@ -1,5 +1,6 @@
 /** A request that waits for the cluster counts towards no limit once its client has gone: nothing of it may be kept. */
 import test from 'ava'
+import assert from 'node:assert/strict'
 import type { Request } from '../../lib/codec/client-protocol.js'
 import { Handlers, type Client } from '../../lib/node/handlers.js'
 import { isKept } from '../support/garbage.js'
@@ -27,22 +28,45 @@ const waits: Record<string, Wait> = {
   },
 }
 
+const never = (): never => assert.fail('nobody asks for that')
+const handlersOf = ({ engine, replicator, executor }: TestServer): Handlers =>
+  new Handlers({
+    engine,
+    replicator,
+    executor,
+    metadata: { failureDomain: 0, weight: 0 },
+    metrics: never,
+    findBrokenWays: never,
+  })
+
+test("a watcher is told in the clients' share of the loop, and not if it has left by then", async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const handle = server.executor.open('test', false)
+  t.teardown(() => handle.close())
+  const [line, told]: [(() => void)[], string[]] = [[], []]
+  const [, leaving] = ['stays', 'leaves'].map((name) => {
+    const client = {
+      handle,
+      later: (work) => void line.push(work),
+      answer: () => void told.push(name),
+    } as Partial<Client> as Client
+    handlersOf(server).handle(client, { type: 'watch', version: 0, waitMs: 0 }, new Uint8Array(8))
+    return client
+  })
+  t.deepEqual(told, [])
+  leaving!.onGone!()
+  for (const work of line) work()
+  t.deepEqual(told, ['stays'])
+})
+
 for (const [what, { request, cause }] of Object.entries(waits))
   test(`nothing is kept of a client that leaves while it waits for ${what}`, async (t) => {
     const server = await startServer()
     t.teardown(() => server.close())
     await cause(server)
-    const { engine, replicator, executor } = server
-    const metadata = { failureDomain: 0, weight: 0 }
-    const handlers = new Handlers({
-      engine,
-      replicator,
-      executor,
-      metadata,
-      metrics: () => t.fail(),
-      findBrokenWays: () => t.fail(),
-    })
-    const handle = executor.open('test', false)
+    const handlers = handlersOf(server)
+    const handle = server.executor.open('test', false)
     t.teardown(() => handle.close())
     const askAndLeave = (): WeakRef<object>[] => {
       const [client, asked, body] = [{ handle } as Client, { ...request }, new Uint8Array(8)]

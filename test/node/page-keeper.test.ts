@@ -5,7 +5,7 @@ import { freePorts } from '../../lib/cli/node-process.js'
 import type { Client } from '../../lib/client/client.js'
 import type { Transaction } from '../../lib/client/transaction.js'
 import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
-import { Engine } from '../../lib/engine/database.js'
+import { checkpointPartFrames, Engine } from '../../lib/engine/database.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { Applier } from '../../lib/node/applier.js'
 import { Node } from '../../lib/node/node.js'
@@ -15,7 +15,7 @@ import { NodeDisk } from '../../lib/storage/disk.js'
 import { Room } from '../../lib/storage/room.js'
 import { clientOf } from '../support/nodes.js'
 import { temporaryDirectory } from '../support/temporary.js'
-import { settled, until } from '../support/wire.js'
+import { settled, startServer, until, WireClient } from '../support/wire.js'
 import { pageFileOf } from '../support/page-file.js'
 
 const onDisk = { databaseMemoryBytesMax: 0, checkpointFrames: 10 }
@@ -75,6 +75,17 @@ test('a large transaction leaves the memory of its leader though no other follow
     t.deepEqual(await tx.query('SELECT * FROM t'), [])
   }
   await client.transaction(read, { mode: 'deferred' })
+})
+
+test('the writer behind a large transaction waits until most of that has left memory', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  server.engine.openPageFile(temporaryDirectory(t), 0)
+  const writer = await WireClient.open(server)
+  await writer.exec('CREATE TABLE t (b); INSERT INTO t VALUES (zeroblob(64e6))')
+  await writer.exec('INSERT INTO t VALUES (2)')
+  const { livePages, pagesOnDisk } = server.engine.find('test')!
+  t.true(livePages - pagesOnDisk < checkpointPartFrames + 10, `${pagesOnDisk} of ${livePages}`)
 })
 
 test('a page that comes back changed reaches nobody: the node fails, and a restart has everything', async (t) => {
