@@ -98,9 +98,9 @@ export function errorWithoutValues(message: string, shownSql: string): string {
     .replace(/(?<=CHECK constraint failed: ).*/s, (condition) => withoutValues(condition))
 }
 
-/** PEM; DER in base64, or PEM in that; hexadecimal; the private part of a JWK. */
+/** PEM; DER in base64, or PEM in that; hexadecimal; a JWK. */
 const keyBeginning =
-  /-----BEGIN|(?<![A-Za-z0-9])M[A-I][A-Za-z0-9+/]{60}|LS0tLS1CRUdJ|(?<![0-9A-Fa-f])30[0-9A-Fa-f]{90}|"d"\s*:/
+  /-----BEGIN|(?<![A-Za-z0-9])M[A-I][A-Za-z0-9+/]{60}|LS0tLS1CRUdJ|(?<![0-9A-Fa-f])30[0-9A-Fa-f]{90}|"kty"\s*:/
 
 /** Of what should be a path or an option: a private key may have been passed in its place. */
 export const mayHoldKey = (text: string): boolean => keyBeginning.test(text)

@@ -29,7 +29,7 @@ EngineCore::EngineCore(napi_env env, Environment* environment, const vfs::Option
       budget_ms(budget_ms),
       pool_(threads_max, processors),
       compiling_pool_(threads_max, processors),
-      urgent_jobs_max_(kUrgentJobsPerProcessor * processors) {}
+      urgent_pool_(WorkerPool::Urgent{kUrgentJobsPerProcessor * processors}, SIZE_MAX) {}
 
 EngineCore::~EngineCore() {
   Stop();
@@ -74,8 +74,7 @@ napi_value EngineCore::RunOnWorker(Job described, Kind kind, Admission::Shape sh
 WorkerPool& EngineCore::PoolOf(Kind kind) {
   if (kind == Kind::kQuery) return pool_;
   if (kind == Kind::kCompiling) return compiling_pool_;
-  if (kind == Kind::kDiscarding) return discard_pool_;
-  return urgent_pool_.Jobs() < urgent_jobs_max_ ? urgent_pool_ : crowded_pool_;
+  return kind == Kind::kUrgent ? urgent_pool_ : discard_pool_;
 }
 
 bool EngineCore::Withdraw(engine::Connection* connection) {
@@ -128,7 +127,6 @@ void EngineCore::Stop() {
   pool_.Stop();
   compiling_pool_.Stop();
   urgent_pool_.Stop();
-  crowded_pool_.Stop();
   schema_pool->Stop();
   discard_pool_.Stop();
   if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();

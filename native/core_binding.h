@@ -96,10 +96,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   WorkerPool pool_;
   WorkerPool compiling_pool_;  // queries may never end, and a write must not wait for them to be compiled
   // Everybody who writes waits for a writer's job. There is one for a database at most, so it needs no limit.
-  WorkerPool urgent_pool_{WorkerPool::Urgent{}, SIZE_MAX};
-  // But hundreds with the priority of the loop would leave it no time for heartbeats: those beyond a few wait for none either, with a low one.
-  const size_t urgent_jobs_max_;
-  WorkerPool crowded_pool_{SIZE_MAX, SIZE_MAX, {}};
+  WorkerPool urgent_pool_;
   WorkerPool discard_pool_{WorkerPool::Urgent{}, 1};
   std::shared_ptr<engine::LoopTurn> loop_turn_;
   napi_threadsafe_function tell_loop_ = nullptr;

@@ -3,6 +3,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include <array>
 #include <atomic>
 #include <chrono>
 #include <filesystem>
@@ -46,6 +47,26 @@ TEST(ASteadyConditionWaitsUntilItIsSoOrTheTimeIsOver) {
   CHECK(condition.WaitFor(&lock, std::chrono::hours(1), [&] { return is_so; }));
   lock.unlock();
   other.join();
+}
+
+TEST(OfTooManyUrgentJobsTheOldestLosesItsPriorityAndItsThreadEnds) {
+  const int own = getpriority(PRIO_PROCESS, 0);
+  std::array<std::atomic<pid_t>, 3> threads{};
+  std::atomic<bool> may_end{false};
+  WorkerPool pool(WorkerPool::Urgent{2}, SIZE_MAX);
+  for (std::atomic<pid_t>& thread : threads) {
+    CHECK(pool.Submit([&] {
+      thread = static_cast<pid_t>(syscall(SYS_gettid));
+      may_end.wait(false);
+    }));
+    while (thread == 0) std::this_thread::yield();
+  }
+  const auto priority_of = [&](size_t i) { return getpriority(PRIO_PROCESS, static_cast<id_t>(threads[i].load())); };
+  CHECK(priority_of(0) == std::max(own, 10) && priority_of(1) == own && priority_of(2) == own);
+  may_end = true;
+  may_end.notify_all();
+  while (own < 10 && Threads().contains(threads[0])) std::this_thread::yield();
+  CHECK(Threads().contains(threads[1]) && Threads().contains(threads[2]));
 }
 
 TEST(NoMoreYoungJobsRunThanAreAllowed) {

@@ -2,6 +2,7 @@
 #include "worker_pool.h"
 
 #include <sys/resource.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -44,7 +45,10 @@ WorkerPool::WorkerPool(size_t threads_max, size_t processors, Clock::duration yo
   sem_init(&wakes_, 0, 0);
 }
 
-WorkerPool::WorkerPool(Urgent, size_t threads_max) : WorkerPool(threads_max, threads_max, {}) { is_urgent_ = true; }
+WorkerPool::WorkerPool(Urgent urgent, size_t threads_max) : WorkerPool(threads_max, threads_max, {}) {
+  is_urgent_ = true;
+  urgent_jobs_max_ = urgent.jobs_max;
+}
 
 bool WorkerPool::Submit(std::function<void()> job, const void* owner, Admission::Shape shape) {
   std::unique_lock lock(mutex_);
@@ -65,11 +69,6 @@ std::function<void()> WorkerPool::Withdraw(const void* owner) {
   std::function<void()> job = std::move(place->job);
   jobs_.erase(place);
   return job;
-}
-
-size_t WorkerPool::Jobs() {
-  const std::lock_guard guard(mutex_);
-  return running_ + jobs_.size();
 }
 
 WorkerPool::Next WorkerPool::NextJob() const {
@@ -115,7 +114,7 @@ void WorkerPool::Work(std::list<pthread_t>::iterator self) {
       // Nobody tells this thread of a job that comes meanwhile and may start sooner.
       stops_.WaitFor(&lock, std::min(next.wait, admission_.youth()), [this] { return stopping_; });
       is_watched_ = false;
-    } else if (is_wanted) {
+    } else if (is_wanted && !IsDemoted()) {
       is_wanted = Sleep(&lock);
     } else {
       ended_.splice(ended_.end(), threads_, self);
@@ -128,7 +127,8 @@ void WorkerPool::Run(size_t place, std::unique_lock<std::mutex>* lock) {
   std::function<void()> job = std::move(jobs_[place].job);
   const Admission::Ticket ticket = admission_.Start(jobs_[place].shape, Clock::now());
   jobs_.erase(jobs_.begin() + static_cast<ptrdiff_t>(place));
-  running_++;
+  static thread_local const auto thread = static_cast<pid_t>(syscall(SYS_gettid));
+  if (is_urgent_) AddUrgent(thread);
   if (NeedsThread(NextJob())) Summon(lock);
   if (lock->owns_lock()) lock->unlock();
   // To ask is a system call.
@@ -138,9 +138,19 @@ void WorkerPool::Run(size_t place, std::unique_lock<std::mutex>* lock) {
   job = nullptr;
   const Clock::duration processor_time = used() - before;
   lock->lock();
-  running_--;
+  urgent_.remove(thread);
   admission_.End(ticket, processor_time);
 }
+
+void WorkerPool::AddUrgent(pid_t thread) {
+  urgent_.push_back(thread);
+  if (urgent_.size() <= urgent_jobs_max_) return;
+  setpriority(PRIO_PROCESS, static_cast<id_t>(urgent_.front()), std::max(kNice, priority_));  // refused: no matter
+  urgent_.pop_front();
+  has_demoted_ = true;
+}
+
+bool WorkerPool::IsDemoted() const { return has_demoted_ && getpriority(PRIO_PROCESS, 0) > priority_; }
 
 bool WorkerPool::Sleep(std::unique_lock<std::mutex>* lock) {
   idle_++;

@@ -6,9 +6,11 @@
 
 #include <pthread.h>
 #include <semaphore.h>
+#include <sys/resource.h>
 
 #include <chrono>
 #include <cstddef>
+#include <cstdint>
 #include <ctime>
 #include <deque>
 #include <functional>
@@ -27,8 +29,11 @@ class WorkerPool {
   explicit WorkerPool(size_t threads_max, size_t processors = std::thread::hardware_concurrency(),
                       Clock::duration youth = std::chrono::milliseconds(10), time_t idle_seconds_max = 10);
   // For what others wait for: no job waits for another below `threads_max`, and each has as much right to a processor as the loop.
-  struct Urgent {};
-  WorkerPool(Urgent, size_t threads_max);
+  // Beyond `jobs_max` at once the oldest loses that right: hundreds would leave the loop no time for heartbeats.
+  struct Urgent {
+    size_t jobs_max = SIZE_MAX;
+  };
+  WorkerPool(Urgent urgent, size_t threads_max);
   ~WorkerPool() {
     Stop();
     sem_destroy(&wakes_);
@@ -41,7 +46,6 @@ class WorkerPool {
   bool Submit(std::function<void()> job, const void* owner = nullptr, Admission::Shape shape = Admission::kNeverHeavy);
   // Takes back the job of `owner` if it has not started. Else the function is empty.
   std::function<void()> Withdraw(const void* owner);
-  size_t Jobs();  // that run or wait
   // Waits for running jobs, forgets queued ones, joins every thread. The owner interrupts what runs before. Final.
   void Stop();
 
@@ -60,6 +64,8 @@ class WorkerPool {
   bool NeedsThread(const Next& next) const;  // to start it, or to wait until it may
   bool Summon(std::unique_lock<std::mutex>* lock);  // false: there is no thread, and none can be had
   void Run(size_t place, std::unique_lock<std::mutex>* lock);
+  void AddUrgent(pid_t thread);
+  bool IsDemoted() const;  // this thread, which nothing can give its priority back
   void Work(std::list<pthread_t>::iterator self);
   bool Sleep(std::unique_lock<std::mutex>* lock);  // false: nobody has asked for a long time
   void JoinEnded(std::unique_lock<std::mutex>* lock);
@@ -76,7 +82,10 @@ class WorkerPool {
   bool is_watched_ = false;  // a thread waits for NextJob
   std::list<pthread_t> threads_;
   std::list<pthread_t> ended_;  // have left Work, not joined yet
-  size_t running_ = 0;
+  size_t urgent_jobs_max_ = SIZE_MAX;
+  std::list<pid_t> urgent_;  // threads whose jobs have the priority of the loop, the oldest first
+  const int priority_ = getpriority(PRIO_PROCESS, 0);
+  bool has_demoted_ = false;
   size_t idle_ = 0;  // asleep, and no post is on its way for them
   bool stopping_ = false;
 };

@@ -410,8 +410,8 @@ function usageLine({ code, message }: CommanderError): string {
   const { name } = asked()
   const [first, ...rest] = process.argv.slice(1 + name.split(' ').length)
   const isHelpOf = first === 'help' && rest[0] !== undefined ? `there is no command ${rest[0]}` : 'a command is missing'
-  // Commander repeats what it does not understand.
-  if (process.argv.some(mayHoldKey))
+  // Commander repeats what it does not understand: a key, or the rest of one that a shell has cut into words.
+  if (mayHoldKey(message) || (code === 'commander.excessArguments' && process.argv.some(mayHoldKey)))
     return `an argument looks like a key: give the path of its file; see ${name} --help`
   const text = code === 'commander.help' ? isHelpOf : message.replace(/^error: |\.$/g, '')
   return `${text.replaceAll(/\s*\n\s*/g, ' ')}; see ${name} --help`

@@ -78,6 +78,9 @@ export const checkpointPartFrames = 4096
  * sees it goes through those that it has kept, too.
  */
 export const framesPerCheckpointPart = checkpointPartFrames / 4
+/** Of the time that others have had since, a checkpoint takes so much for the page file, in so many parts at most. */
+const pagingShare = 0.25
+const pagingPartsMax = 16
 /** Given back to the system in one turn of the loop: each may be a call of its own. */
 const trimPartImages = 256
 /** So many freed ones a database keeps for its next transactions while it is written, which may be once a second for years. */
@@ -87,8 +90,6 @@ const shrunkPagesMin = 1024
 
 /** Commands are encoded into slabs of this size; a larger one gets its own memory. */
 const commandSlabBytes = 256 * 1024
-/** What an idle connection takes, about. */
-const connectionBytes = 150 * 1024
 
 /** The one that is being filled, for all databases: one each would stay for ever, and a few bytes in the log's cache keep a whole one. */
 interface CommandSlab {
@@ -326,6 +327,8 @@ export class Database {
   readonly #cacheBudget: CacheBudget
   readonly #pageOutFramesMin: number
   #isFreeing = false
+  /** When a checkpoint last left pages that were due for the page file. */
+  #pagingLeftAtMs: number | undefined
   /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
   #pagesKept = 0
   #isCheckpointDue = false
@@ -358,10 +361,11 @@ export class Database {
     }
     const connection: Connection = new Connection(native as NativeConnection, this.#cacheBudget, () => {
       this.#connections.delete(connection)
-      this.#reclaimer.freed(connectionBytes)
+      this.#reclaimer.onClosed()
       if (this.#connections.size === 0) this.#native.endSharing()
     })
     this.#connections.add(connection)
+    this.#reclaimer.onOpened()
     return connection
   }
 
@@ -561,9 +565,9 @@ export class Database {
     return this.#native.pagesOnDisk()
   }
 
-  /** Pages come faster than checkpoints have taken them to the page file, of which each writes a megabyte: more should wait. */
+  /** After a checkpoint: it has not taken all pages to the page file that are due. More should wait, or the WAL never begins again. */
   get outrunsPageFile(): boolean {
-    return this.#pageOutFramesMin < Infinity && this.#native.framesToPageOut() > checkpointPartFrames
+    return this.#pageOutFramesMin < Infinity && this.#native.framesToPageOut() > 0
   }
 
   /**
@@ -571,11 +575,30 @@ export class Database {
    * frames at most that the loop does not notice. 'done': the WAL is empty. 'more': call again.
    */
   checkpoint(): CheckpointProgress {
-    const progress = nativeProgress[this.#native.checkpoint(checkpointPartFrames)]!
-    if (progress !== 'done') return progress
+    const progress = this.#pageOutFramesMin < Infinity ? this.#partsWithPageFile() : this.#checkpointPart()
+    if (progress !== 'done') {
+      if (this.#pagingLeftAtMs !== undefined) this.#checkpointIfDue(progress)
+      return progress
+    }
     this.#pagesKept = this.#native.pages()
     this.#startFreeing()
     return progress
+  }
+
+  #checkpointPart(): CheckpointProgress {
+    return nativeProgress[this.#native.checkpoint(checkpointPartFrames)]!
+  }
+
+  /** Each writes a megabyte. Writers wait for that: where others make the turns of the loop long, it takes its share of them. */
+  #partsWithPageFile(): CheckpointProgress {
+    const nowMs = performance.now()
+    const endMs = nowMs + (nowMs - (this.#pagingLeftAtMs ?? nowMs)) * pagingShare
+    for (let parts = 1; ; parts++) {
+      const progress = this.#checkpointPart()
+      this.#pagingLeftAtMs = this.outrunsPageFile && progress !== 'done' ? performance.now() : undefined
+      if (this.#pagingLeftAtMs === undefined || this.#pagingLeftAtMs >= endMs || parts === pagingPartsMax)
+        return progress
+    }
   }
 
   /**
@@ -607,7 +630,7 @@ export class Database {
   #checkpointIfDue(before: CheckpointProgress = 'more'): void {
     if (this.#isHalfApplied) return
     const hasShrunk = this.#hasShrunk() && before === 'more'
-    const framesMin = this.#pageOutFramesMin
+    const framesMin = this.#pagingLeftAtMs === undefined ? this.#pageOutFramesMin : 1
     const hasFramesWaiting = framesMin < Infinity && this.#native.framesToPageOut() >= framesMin
     if (this.#isCheckpointDue || !(hasShrunk || hasFramesWaiting)) return
     this.#isCheckpointDue = true

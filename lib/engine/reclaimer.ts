@@ -22,6 +22,8 @@ const largeBytesMin = 4 * 1024 * 1024
 const markingMs = 100
 /** Less has left nothing worth looking for. */
 const movedBytesMin = 16 * 1024 * 1024
+/** What an idle one takes, about. */
+const connectionBytes = 150 * 1024
 /** Quiet is a time of this length with less than so much: a daemon may write a row every second for years. */
 const quietMs = 1000
 const quietBytes = 64 * 1024
@@ -42,6 +44,8 @@ export class Reclaimer {
   #young = 0
   #moved = 0
   #movedAtLook = 0
+  #connections = 0
+  #connectionsAtMost = 0
   #collectedAtMs = -Infinity
   #largeAtMs = -Infinity
   #hasCollected = false
@@ -60,8 +64,15 @@ export class Reclaimer {
     this.#lookIfWorthIt()
   }
 
-  /** A connection has left about so much to the allocator. That is no write, and disturbs no quiet. */
-  freed(bytes: number): void {
+  onOpened(): void {
+    this.#connectionsAtMost = Math.max(this.#connectionsAtMost, ++this.#connections)
+  }
+
+  /** Only a crowd that has left counts: those who come and go use each other's memory. That is no write, and disturbs no quiet. */
+  onClosed(): void {
+    const bytes = (this.#connectionsAtMost - --this.#connections) * connectionBytes
+    if (bytes < movedBytesMin) return
+    this.#connectionsAtMost = this.#connections
     this.#moved += bytes
     this.#movedAtLook += bytes
     this.#lookIfWorthIt()

@@ -417,10 +417,12 @@ function parseKey(pem: Buffer): KeyObject {
 /** For dialling. */
 function createContext(pem: Pem): tls.SecureContext {
   // With DHE who answers chooses the numbers that we compute with. Neither Go nor we offer it as a server.
-  const ciphers = `${nodeTls().DEFAULT_CIPHERS}:!kDHE`
+  const { DEFAULT_CIPHERS: usual } = nodeTls()
+  const isOnlyOfTls13 = usual.split(':').every((name) => /^(?:!?TLS_|$)/.test(name))
+  const ciphers = isOnlyOfTls13 ? usual : `${usual}:!kDHE`
   try {
     const context = nodeTls().createSecureContext({ ...pem, minVersion: minimumVersion, ciphers })
-    limitHandshakes(context)
+    limitHandshakes(context, 'dialling')
     return context
   } catch (cause) {
     throw bad(`option tls cannot be used: ${(cause as Error).message}`)

@@ -125,7 +125,7 @@ class Lane {
     })
     // Nobody promises that name.
     const { _sharedCreds: context } = this.#server as { readonly _sharedCreds?: tls.SecureContext }
-    limitHandshakes(context)
+    limitHandshakes(context, 'accepting')
     this.#server.on('secureConnection', (socket) => this.#end(socket))
     this.#server.on('tlsClientError', (error: NodeJS.ErrnoException) => {
       if (error.code !== 'ECONNRESET') this.#end(undefined, explain(error))

@@ -1,12 +1,15 @@
 /**
- * What the other end of a TLS handshake can make OpenSSL do before anybody knows who it is (decision 12). The same for who dials and
+ * What the other end of a TLS handshake can make OpenSSL do before anybody knows who it is (decision 12). For who dials, and for
  * who is dialled. Does not know who is welcome.
  */
 import type tls from 'node:tls'
 import { addon } from '../addon.js'
 
-/** Who shows more fails the handshake. Four certificates of ML-DSA-87 fit; OpenSSL would take 100 KiB. */
-const chainBytesMax = 32 * 1024
+/**
+ * Who shows more fails the handshake; four certificates of ML-DSA-87 fit into the smaller. Who dials keeps OpenSSL's own limit, which is
+ * also that of the server's list of authorities.
+ */
+const chainBytesMax = { accepting: 32 * 1024, dialling: 100 * 1024 }
 
 /** native/tls_binding.cc */
 const { limitVerification } = addon as {
@@ -14,13 +17,13 @@ const { limitVerification } = addon as {
 }
 
 /** For every handshake with this context from now on. Without one, handshakes are as safe, and as dear as Node has them. */
-export function limitHandshakes(context: tls.SecureContext | undefined): void {
-  limitVerification(context, chainBytesMax, process.versions.openssl)
+export function limitHandshakes(context: tls.SecureContext | undefined, side: keyof typeof chainBytesMax): void {
+  limitVerification(context, chainBytesMax[side], process.versions.openssl)
 }
 
 /** What OpenSSL's codes for that mean. */
 export const beyondLimits: Readonly<Record<string, string>> = {
-  ERR_SSL_EXCESSIVE_MESSAGE_SIZE: `its certificates have more than ${chainBytesMax} bytes, or another message is too long`,
+  ERR_SSL_EXCESSIVE_MESSAGE_SIZE: `its certificates have more than ${chainBytesMax.accepting} bytes (${chainBytesMax.dialling} if it was dialled), or another message is too long`,
   ERR_SSL_LENGTH_MISMATCH:
     'a message is malformed, or a key in its certificates is compressed or of a curve without a name (`openssl ec -conv_form uncompressed -param_enc named_curve`)',
 }

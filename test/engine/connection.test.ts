@@ -5,7 +5,6 @@ import test from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
 import { RowsBuffer } from '../../lib/engine/connection.js'
 import { Engine } from '../../lib/engine/database.js'
-import { usableProcessors } from '../../lib/engine/processors.js'
 import { decodeRows, endless, exec, execOnWorker, query, queryOnWorker, replicate } from '../support/engine.js'
 import { until } from '../support/wire.js'
 import type { Connection, Statement, Prepared } from '../../lib/engine/connection.js'
@@ -47,20 +46,6 @@ async function prioritiesOfNewThreads(run: () => Promise<unknown>): Promise<numb
   await run()
   return readdirSync('/proc/self/task').flatMap((thread) => (before.has(thread) ? [] : getPriority(Number(thread))))
 }
-
-test.serial('of many writers at once only four for each processor have the priority of the loop', async (t) => {
-  const { engine, connection } = open()
-  t.teardown(() => engine.close())
-  const endless = Buffer.from(`CREATE TABLE t AS SELECT count(*) FROM (${count(-1)})`)
-  const loop = getPriority()
-  const urgent = await prioritiesOfNewThreads(async () => {
-    for (let i = 0; i < 4 * usableProcessors(); i++)
-      void engine.database(`${i}.db`).connect().prepare(endless).statement!.executeOnWorker()
-  })
-  t.deepEqual(new Set(urgent), new Set([loop]))
-  const further = await prioritiesOfNewThreads(() => execOnWorker(connection, 'CREATE TABLE t(x)'))
-  t.true(further.some((priority) => priority > loop) || loop >= 10)
-})
 
 test.serial("a writer's thread has the priority of the loop, and a query's a lower one", async (t) => {
   const { engine, connection } = open()

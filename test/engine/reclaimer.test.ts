@@ -108,14 +108,17 @@ test.serial('large buffers bring no collection about, and put off that of small 
   t.deepEqual(collectedAtMs, [2100])
 })
 
-test.serial('memory is given back after many connections have ended, also while more do', (t) => {
+test.serial('memory is given back when many connections have ended, not while they come and go', (t) => {
   const timers = takeTime(t)
   let trims = 0
   const reclaimer = new Reclaimer(() => (trims += 1))
-  reclaimer.freed(15 * MiB)
+  const visit = (count: number): void => {
+    for (let i = 0; i < count; i++) reclaimer.onOpened()
+    for (let i = 0; i < count; i++) reclaimer.onClosed()
+  }
+  for (let i = 0; i < 20; i++) visit(100)
   t.is(timers.length, 0)
-  reclaimer.freed(MiB)
-  reclaimer.freed(MiB)
+  visit(300)
   timers.pop()!()
   t.is(trims, 1)
 })

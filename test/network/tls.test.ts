@@ -582,7 +582,7 @@ for (const [what, isRead, keyOf] of keys)
     }
   })
 
-test('who answers at an address has the same limits, and does not choose the numbers of a key exchange', async (t) => {
+test('who answers at an address has such limits, too, and does not choose the numbers of a key exchange', async (t) => {
   const refuses = async (options: object, message: RegExp): Promise<void> => {
     const address = await otherServer(t, options)
     await t.throwsAsync(secure(address, { timeoutMs: 60_000 }), { code: 'NO_CONNECTION', message })
@@ -592,11 +592,26 @@ test('who answers at an address has the same limits, and does not choose the num
   for (const maxVersion of ['TLSv1.2', 'TLSv1.3'] as const) {
     await refuses({ cert: expired.cert + stranger.cert, key: expired.key, maxVersion }, /not from an authority/)
     await refuses({ cert: member.cert + dear, key: member.key, maxVersion }, /a key in its certificates is compressed/)
-    await refuses({ ...largeOf(authority, 32 * 1024), maxVersion }, /more than 32768 bytes/)
   }
   const ciphers = 'DHE-RSA-AES128-GCM-SHA256'
   const withRsa = authority.issue({ names: ['127.0.0.1'], rsaBits: 2048 })
   await refuses({ ...withRsa, maxVersion: 'TLSv1.2', ciphers, dhparam: 'auto' }, /it refused us: handshake failure/)
+})
+
+test('a server may name hundreds of authorities', async (t) => {
+  const many = Array.from({ length: 500 }, (_, i) => new Authority(`tests only: ${i}`.padEnd(60, 'x')).cert)
+  const socket = await secure(await otherServer(t, { ...member, ca: [member.ca, ...many] }), { timeoutMs: 60_000 })
+  t.true(socket.authorized)
+  socket.destroy()
+})
+
+test.serial('a process that allows only the suites of TLS 1.3 can dial', async (t) => {
+  const usual = tls.DEFAULT_CIPHERS
+  Reflect.set(tls, 'DEFAULT_CIPHERS', 'TLS_AES_256_GCM_SHA384:TLS_AES_128_GCM_SHA256')
+  t.teardown(() => Reflect.set(tls, 'DEFAULT_CIPHERS', usual))
+  const socket = await tlsDial(dial, new Credentials(member))(await otherServer(t, member), { timeoutMs: 60_000 })
+  t.is(socket.getProtocol(), 'TLSv1.3')
+  socket.destroy()
 })
 
 test('a server that would compress its certificates is not asked to', async (t) => {

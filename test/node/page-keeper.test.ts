@@ -1,11 +1,12 @@
 /** Databases with their pages on disk: whole nodes, and what waits while there is no room. The file itself: native/test_page_file.cc. */
 import test from 'ava'
 import { statSync, writeFileSync } from 'node:fs'
+import { mock } from 'node:test'
 import { freePorts } from '../../lib/cli/node-process.js'
 import type { Client } from '../../lib/client/client.js'
 import type { Transaction } from '../../lib/client/transaction.js'
 import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
-import { checkpointPartFrames, Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/database.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { Applier } from '../../lib/node/applier.js'
 import { Node } from '../../lib/node/node.js'
@@ -77,16 +78,45 @@ test('a large transaction leaves the memory of its leader though no other follow
   await client.transaction(read, { mode: 'deferred' })
 })
 
-test('the writer behind a large transaction waits until most of that has left memory', async (t) => {
+test('the writer behind a large transaction waits until that has left memory, and the WAL begins again', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
   server.engine.openPageFile(temporaryDirectory(t), 0)
   const writer = await WireClient.open(server)
   await writer.exec('CREATE TABLE t (b); INSERT INTO t VALUES (zeroblob(64e6))')
   await writer.exec('INSERT INTO t VALUES (2)')
-  const { livePages, pagesOnDisk } = server.engine.find('test')!
-  t.true(livePages - pagesOnDisk < checkpointPartFrames + 10, `${pagesOnDisk} of ${livePages}`)
+  const { livePages, pagesOnDisk, walFrames } = server.engine.find('test')!
+  t.true(livePages - pagesOnDisk < 10, `${pagesOnDisk} of ${livePages}`)
+  t.true(walFrames < 10)
 })
+
+// Serial: the clock is its own.
+test.serial(
+  'a checkpoint writes a megabyte to the page file, and more where others make the turns of the loop long',
+  async (t) => {
+    const engine = Engine.create()
+    t.teardown(() => engine.close())
+    engine.openPageFile(temporaryDirectory(t), 0)
+    const database = engine.database('app')
+    await database
+      .connect()
+      .prepare(Buffer.from('CREATE TABLE t AS SELECT zeroblob(30e6)'))
+      .statement!.executeOnWorker()
+    database.takeCaptured()
+    database.publish()
+    let nowMs = 0
+    const clock = mock.method(performance, 'now', () => nowMs++)
+    const partsAfter = (othersMs: number): number => {
+      nowMs += othersMs
+      const before = database.pagesOnDisk
+      database.checkpoint()
+      return Math.round((database.pagesOnDisk - before) / 256)
+    }
+    const parts = [1000, 0, 19, 1000].map(partsAfter)
+    clock.mock.restore()
+    t.deepEqual(parts, [1, 1, 5, 16])
+  },
+)
 
 test('a page that comes back changed reaches nobody: the node fails, and a restart has everything', async (t) => {
   const [port] = await freePorts(1)
