@@ -139,6 +139,7 @@ export class Inbound {
       const contentBytes = received.content?.byteLength ?? 0
       this.#toldAtMs = -Infinity
       this.#content = new InboundContent(this.#stream, socket, this.#options.progressTimeoutMs, {
+        everyMs: this.#options.arriving?.everyMs,
         progress: () => this.#tellArriving(message.term),
         end: () => {
           this.#content = undefined
@@ -203,7 +204,8 @@ export class Inbound {
 }
 
 interface ContentEvents {
-  /** A piece was read, or thrown away. */
+  readonly everyMs: number | undefined
+  /** A piece was read, or thrown away; and every so often while the sender waits for the reader, who may be at its disk. */
   readonly progress: () => void
   readonly end: () => void
 }
@@ -217,6 +219,7 @@ class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Ar
   readonly #socket: Wire
   readonly #on: ContentEvents
   readonly #timer: NodeJS.Timeout
+  readonly #pulse: NodeJS.Timeout | undefined
   #isDiscarding = false
   #hasEnded = false
   #whyCut = 'the connection ended before the snapshot was complete'
@@ -231,7 +234,19 @@ class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Ar
       this.#whyCut = `${who} nothing of the snapshot for ${progressTimeoutMs} ms (installSnapshotTimeoutMs)`
       socket.destroy()
     }, progressTimeoutMs)
+    // Else one slow sync would cost a leader that needs us its office, and the next one would begin from the first byte.
+    this.#pulse = on.everyMs === undefined ? undefined : setInterval(this.#onPulse, on.everyMs)
     socket.pause()
+  }
+
+  /** No progress for `#timer`: a disk that hangs still ends it. */
+  readonly #onPulse = (): void => {
+    if (this.#wake === undefined && !this.#isDiscarding && !this.#socket.destroyed) this.#on.progress()
+  }
+
+  #stopTimers(): void {
+    clearTimeout(this.#timer)
+    clearInterval(this.#pulse)
   }
 
   [Symbol.asyncIterator](): this {
@@ -300,7 +315,7 @@ class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Ar
   }
 
   onClose(): void {
-    clearTimeout(this.#timer)
+    this.#stopTimers()
     this.#awake()
   }
 
@@ -312,7 +327,7 @@ class InboundContent implements AsyncIterable<Uint8Array>, AsyncIterator<Uint8Ar
   #end(): void {
     if (this.#hasEnded) return
     this.#hasEnded = true
-    clearTimeout(this.#timer)
+    this.#stopTimers()
     // Not from within the reader: what the next messages do is none of its business.
     queueMicrotask(this.#on.end)
   }

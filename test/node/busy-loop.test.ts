@@ -100,7 +100,7 @@ test.serial(
         const numbers = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1400)'
         await client.exec(`CREATE TABLE t AS ${numbers} SELECT zeroblob(5e4) FROM n`)
         await client.exec('CREATE TABLE u(a)')
-        // It has 8 MiB for each call.
+        // For each call, of 2 MiB.
         disk.timing = { ...disk.timing, readMs: 1000 }
         await client.add({ id: 2, address: addressOf(2), role: 'standby' })
       })

@@ -60,3 +60,42 @@ const sentOnce = test.macro(async (t, role: 'standby' | 'voter', isAnswerLost?: 
 test.serial('a snapshot is not sent again while it is being installed', sentOnce, 'standby')
 test.serial('nor after a promotion that has given up meanwhile', sentOnce, 'voter')
 test.serial('nor when the answer to it is lost', sentOnce, 'standby', true)
+
+test.serial(
+  'a member whose syncs of a snapshot outlast an election timeout goes on answering its leader',
+  async (t) => {
+    const cluster = new VirtualCluster()
+    let [answeredAtMs, silenceMsMax] = [0, 0]
+    await cluster.run(async () => {
+      const leader = await cluster.start(1, { limits: { snapshotThreshold: 4, snapshotTrailing: 4 } })
+      const slow = await cluster.start(2, {}, (disk) => {
+        const open = disk.open.bind(disk)
+        disk.open = async (path, mode) => {
+          const file = await open(path, mode)
+          if (mode === 'read' || !path.includes('snapshot')) return file
+          const dataSync = file.dataSync.bind(file)
+          return Object.assign(file, { dataSync: () => new Promise((end) => setTimeout(end, 8000)).then(dataSync) })
+        }
+      })
+      await cluster.do(async () => {
+        await using db = new Client({ ...cluster.reach, database: 'app' })
+        await db.exec('CREATE TABLE t (x)')
+        const numbers = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ?)'
+        for (const rows of [1, 1, 1, 1, 1, 1, 1, 1, 400, 1, 1, 1, 1])
+          await db.exec(`${numbers} INSERT INTO t SELECT randomblob(5e4) FROM n`, [rows])
+      })
+      await cluster.until(() => leader.metrics().snapshotsTaken > 1)
+      cluster.network.onSent = (from) => {
+        if (from !== addressOf(2)) return
+        if (answeredAtMs > 0) silenceMsMax = Math.max(silenceMsMax, cluster.world.now - answeredAtMs)
+        answeredAtMs = cluster.world.now
+      }
+      await cluster.do(async () => {
+        await using db = new Client(cluster.reach)
+        await db.add({ id: 2, address: addressOf(2), role: 'standby' })
+      })
+      await cluster.until(() => slow.metrics().snapshotsInstalled > 0)
+    })
+    t.true(silenceMsMax > 0 && silenceMsMax < 3000, `silent for ${silenceMsMax} virtual ms`)
+  },
+)
