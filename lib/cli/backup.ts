@@ -349,7 +349,10 @@ async function writeWhole(
   }
 }
 
-/** With its sum, which at no moment stands beside a file that is not its own, unless two runs are here at once for one name. A failure says what is there now. */
+/**
+ * With its sum, which at no moment stands beside a file that is not its own, unless two runs are here at once for one name. A failure
+ * says what is there now.
+ */
 async function putInPlace(partial: string, file: string): Promise<void> {
   const sum = checksumFile(file)
   await rm(sum, { force: true })

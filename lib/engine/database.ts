@@ -113,6 +113,7 @@ export class Engine {
   readonly #slab: CommandSlab = { bytes: undefined, used: 0 }
   readonly #reclaimer: Reclaimer
   readonly #cacheBudget = new CacheBudget()
+  readonly #paging: Paging = { endedAtMs: 0 }
   #pageOutFramesMin = Infinity
   #closing: Promise<void> | undefined
 
@@ -202,6 +203,7 @@ export class Engine {
     if (native === undefined) return undefined
     const database = new Database(name, native, !isReplicated, {
       slab: this.#slab,
+      paging: this.#paging,
       reclaimer: this.#reclaimer,
       cacheBudget: this.#cacheBudget,
       pageOutFramesMin: this.#pageOutFramesMin,
@@ -309,7 +311,13 @@ export class PageFile {
 }
 
 /** What all databases of an engine have in common. */
+/** Of all databases: what one writes to the page file is not the work of others, of which the next would take its share. */
+interface Paging {
+  endedAtMs: number
+}
+
 interface OfEngine {
+  readonly paging: Paging
   readonly slab: CommandSlab
   readonly reclaimer: Reclaimer
   readonly cacheBudget: CacheBudget
@@ -327,8 +335,9 @@ export class Database {
   readonly #cacheBudget: CacheBudget
   readonly #pageOutFramesMin: number
   #isFreeing = false
-  /** When a checkpoint last left pages that were due for the page file. */
-  #pagingLeftAtMs: number | undefined
+  readonly #paging: Paging
+  /** The last checkpoint has left pages that were due for the page file, and the next one follows in the next turn. */
+  #isAmidPaging = false
   /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
   #pagesKept = 0
   #isCheckpointDue = false
@@ -342,11 +351,12 @@ export class Database {
     name: string,
     native: NativeDatabase,
     readonly isOpenable: boolean,
-    { slab, reclaimer, cacheBudget, pageOutFramesMin }: OfEngine,
+    { slab, reclaimer, cacheBudget, pageOutFramesMin, paging }: OfEngine,
   ) {
     this.name = name
     this.#cacheBudget = cacheBudget
     this.#slab = slab
+    this.#paging = paging
     this.#reclaimer = reclaimer
     this.#pageOutFramesMin = pageOutFramesMin
     this.#native = native
@@ -577,7 +587,7 @@ export class Database {
   checkpoint(): CheckpointProgress {
     const progress = this.#pageOutFramesMin < Infinity ? this.#partsWithPageFile() : this.#checkpointPart()
     if (progress !== 'done') {
-      if (this.#pagingLeftAtMs !== undefined) this.#checkpointIfDue(progress)
+      if (this.#isAmidPaging) this.#checkpointIfDue(progress)
       return progress
     }
     this.#pagesKept = this.#native.pages()
@@ -592,12 +602,12 @@ export class Database {
   /** Each writes a megabyte. Writers wait for that: where others make the turns of the loop long, it takes its share of them. */
   #partsWithPageFile(): CheckpointProgress {
     const nowMs = performance.now()
-    const endMs = nowMs + (nowMs - (this.#pagingLeftAtMs ?? nowMs)) * pagingShare
+    const endMs = this.#isAmidPaging ? nowMs + (nowMs - this.#paging.endedAtMs) * pagingShare : nowMs
     for (let parts = 1; ; parts++) {
       const progress = this.#checkpointPart()
-      this.#pagingLeftAtMs = this.outrunsPageFile && progress !== 'done' ? performance.now() : undefined
-      if (this.#pagingLeftAtMs === undefined || this.#pagingLeftAtMs >= endMs || parts === pagingPartsMax)
-        return progress
+      this.#isAmidPaging = this.outrunsPageFile && !this.#isHalfApplied
+      this.#paging.endedAtMs = performance.now()
+      if (!this.#isAmidPaging || this.#paging.endedAtMs >= endMs || parts === pagingPartsMax) return progress
     }
   }
 
@@ -628,9 +638,10 @@ export class Database {
    * with the next writer, who may never come. With somebody in the way of the former, again after the next transaction.
    */
   #checkpointIfDue(before: CheckpointProgress = 'more'): void {
+    this.#isAmidPaging &&= !this.#isHalfApplied
     if (this.#isHalfApplied) return
     const hasShrunk = this.#hasShrunk() && before === 'more'
-    const framesMin = this.#pagingLeftAtMs === undefined ? this.#pageOutFramesMin : 1
+    const framesMin = this.#isAmidPaging ? 1 : this.#pageOutFramesMin
     const hasFramesWaiting = framesMin < Infinity && this.#native.framesToPageOut() >= framesMin
     if (this.#isCheckpointDue || !(hasShrunk || hasFramesWaiting)) return
     this.#isCheckpointDue = true

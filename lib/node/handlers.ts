@@ -298,10 +298,8 @@ export class Handlers {
       const { tip } = lane
       const tell: Release = (error) => (error ? client.fail(error) : client.answer(encodeResponse.version(tip)))
       // Thousands may wait for the same commit: they are told in the clients' share of the loop.
-      this.#replicator.hold(
-        tip,
-        later(client, (error) => client.later(later(client, () => tell(error)))),
-      )
+      const tellInLine: Release = (error) => client.later(later(client, () => tell(error)))
+      this.#replicator.hold(tip, later(client, tellInLine))
     }
     const timer = setTimeout(answer, Math.min(waitMs, watchMsMax))
     if (lane.tip !== version || waitMs === 0) return answer()

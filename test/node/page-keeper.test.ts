@@ -97,24 +97,24 @@ test.serial(
     const engine = Engine.create()
     t.teardown(() => engine.close())
     engine.openPageFile(temporaryDirectory(t), 0)
-    const database = engine.database('app')
-    await database
-      .connect()
-      .prepare(Buffer.from('CREATE TABLE t AS SELECT zeroblob(30e6)'))
-      .statement!.executeOnWorker()
-    database.takeCaptured()
-    database.publish()
+    const [one, other] = [engine.database('one'), engine.database('other')]
+    const sql = Buffer.from('CREATE TABLE t AS SELECT zeroblob(30e6)')
+    for (const database of [one, other]) await database.connect().prepare(sql).statement!.executeOnWorker()
+    for (const database of [one, other]) {
+      database.takeCaptured()
+      database.publish()
+    }
     let nowMs = 0
     const clock = mock.method(performance, 'now', () => nowMs++)
-    const partsAfter = (othersMs: number): number => {
+    const partsAfter = (othersMs: number, database = one): number => {
       nowMs += othersMs
       const before = database.pagesOnDisk
       database.checkpoint()
       return Math.round((database.pagesOnDisk - before) / 256)
     }
-    const parts = [1000, 0, 19, 1000].map(partsAfter)
+    const parts = [partsAfter(1000, other), ...[1000, 0, 19, 1000].map((ms) => partsAfter(ms)), partsAfter(0, other)]
     clock.mock.restore()
-    t.deepEqual(parts, [1, 1, 5, 16])
+    t.deepEqual(parts, [1, 1, 1, 5, 16, 1])
   },
 )
 
