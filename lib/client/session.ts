@@ -1,18 +1,15 @@
 /**
- * The client's end of one connection: one request at a time, its answer, and what the server keeps for it (the open
- * database, prepared statements). A session that saw a broken connection, bytes it does not understand, a time limit
- * or an abort while an answer was due is closed and never used again. Does not know who leads, nor what may be sent
- * a second time.
+ * What a client asks on one connection, and what the server keeps for it there (the open database, prepared statements). Does not
+ * know sockets, who leads, nor what may be sent a second time.
  */
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { joined, lengthOf, lentBytesMin, type Pieces } from '../codec/bytes.js'
+import { lengthOf, type Pieces } from '../codec/bytes.js'
 import {
   asksForFeatures,
   BatchWriter,
   decodeResponse,
-  encodeHandshake,
   knowsBatch,
   knowsPositions,
   metricsFormat,
@@ -28,7 +25,7 @@ import {
   type ResponseType,
   type ServerEntry,
 } from '../codec/client-protocol.js'
-import { MessageStream, MessageTooLong, messageHeaderBytes, type RawMessage } from '../codec/message-stream.js'
+import { messageHeaderBytes, type RawMessage } from '../codec/message-stream.js'
 import {
   decodeRows,
   parameterPieces,
@@ -37,9 +34,10 @@ import {
   type Rows,
   type SqlValue,
 } from '../codec/tuple.js'
-import { DqliteError, errorFromWire, errorKinds, messageOf } from '../errors.js'
-import { isShortWrite, isSystemSocket, type Wire } from '../network/dial.js'
-import { afterSending, type Deadline } from './deadline.js'
+import { DqliteError, errorFromWire, errorKinds } from '../errors.js'
+import type { Wire } from '../network/dial.js'
+import type { Deadline } from './deadline.js'
+import { Exchange, type ExchangeOptions } from './exchange.js'
 import { inWords, meantByC, tailText } from './refusals.js'
 import { hasSeveralStatements, setsConnection } from './sql-text.js'
 import { Stint } from './stint.js'
@@ -84,18 +82,8 @@ export interface Prepared {
   readonly parameterCount: number
 }
 
-interface Receiver {
-  readonly resolve: (message: RawMessage) => void
-  readonly reject: (error: DqliteError) => void
-}
-
-const keepAliveMs = 10_000
 /** Messages that a cancelled result may still bring before its connection is given up instead. */
 const drainMessagesMax = 10_000
-/** Who announces more does not speak our protocol: no `messageBytesMax` would do. */
-const announcedBytesMax = 2 ** 32
-/** What the first letters of an answer in HTTP announce, read as a number of words. */
-const announcedByHttp = Buffer.from('HTTP').readUInt32LE() * 8
 /** A FINALIZE waits so long for a request to go with. The statement takes the server's memory, and a session may stay idle for ever. */
 const finalizeMs = 1000
 /** To encode a statement of a batch, or to take its answer, is about as much work as so many values are. */
@@ -110,10 +98,7 @@ export class Session {
   readonly address: string
   /** To be set before `open`: it is for queries at a member that does not lead. */
   isAtFollower = false
-  readonly #socket: Wire
-  readonly #isOfSystem: boolean
-  readonly #messages: MessageStream
-  readonly #messageBytesMax: number
+  readonly #exchange: Exchange
   /** A larger request is not sent. */
   #requestBytesMax: number
   readonly #statements = new Map<PreparedText, Prepared>()
@@ -123,74 +108,32 @@ export class Session {
   /** A statement that was prepared for the next request only. */
   #passing: number | undefined
   #databaseId: number | undefined
-  #receiver: Receiver | undefined
-  #deadline: Deadline | undefined
-  #isBusy = false
-  /**
-   * The answer that is due is read as it comes, however slowly it is taken. So is that of a write, which is kept whole anyway: other
-   * writers wait for its rows to leave, and a member that stops gives it `drainMsMax`.
-   */
-  #readsAhead = false
   #discardedFailure: DqliteError | undefined
-  #exchanges = 0
-  /** Answers that nobody waits for. */
-  #skippable = 0
-  #hasGreeted: boolean
-  /** A member of ours, and none of C dqlite: it has said that it knows BATCH. */
-  #isOurs = false
   #hasPositions = false
   #takesManyValues = false
   /** Of the last request, if that was a query with a text. */
   #querySql: string | undefined
   /** The server has applied its log up to here. */
   #reachedIndex = 0
-  #failure: DqliteError | undefined
-  /** That is the failure, or a break on the way: what it has said before is still read. */
-  #hasServerEnded = false
   #hasSettings = false
-  #isMute = false
-  /** What was written last ends with the only request that is due: no server acts on less than all of it. */
-  #needsWholeWrite = false
-  /** Called once, when the session can no longer be used. */
-  onClosed: () => void = () => undefined
-
-  /** `isGreeted`: the protocol word is not for this connection, whose other end knows who speaks. */
-  constructor(address: string, socket: Wire, options: { messageBytesMax: number; isGreeted?: boolean }) {
+  constructor(address: string, socket: Wire, options: ExchangeOptions) {
     this.address = address
-    this.#socket = socket
-    this.#hasGreeted = options.isGreeted ?? false
-    this.#requestBytesMax = this.#messageBytesMax = options.messageBytesMax
-    this.#messages = new MessageStream({ bodyBytesMax: options.messageBytesMax })
-    const maybeTcp = socket as Partial<{ setKeepAlive(on: boolean, delayMs: number): void }>
-    maybeTcp.setKeepAlive?.(true, keepAliveMs)
-    socket.on('data', this.#onData)
-    this.#isOfSystem = isSystemSocket(socket)
-    socket.on('error', (cause: Error) => {
-      if (!this.isUsable || this.#isMute) return
-      this.#hasServerEnded = true
-      // The refusal of a member that stops is never read then: Node.js has closed the socket.
-      const retry = this.#needsWholeWrite && this.#isOfSystem && isShortWrite(cause) ? 'safe' : 'unknown'
-      this.close(
-        new DqliteError('CONNECTION_LOST', `connection to ${address} failed: ${cause.message}`, { cause, retry }),
-      )
-    })
-    const onEnd = (): void => {
-      // After our own end too: an error costs its stack.
-      if (!this.isUsable || this.#isMute) return
-      this.#hasServerEnded = true
-      this.close(new DqliteError('CONNECTION_LOST', `${address} closed the connection`))
-    }
-    socket.on('end', onEnd)
-    socket.on('close', onEnd)
+    this.#exchange = new Exchange(address, socket, options)
+    this.#requestBytesMax = options.messageBytesMax
+  }
+
+  /** Called once, when the session can no longer be used. */
+  set onClosed(listener: () => void) {
+    this.#exchange.onClosed = listener
   }
 
   /** Grows whenever something is sent or arrives. Undefined while no answer is due. */
   get exchanges(): number | undefined {
-    return this.#receiver === undefined ? undefined : this.#exchanges
+    return this.#exchange.exchanges
   }
 
   get isUsable(): boolean {
-    return this.#failure === undefined
+    return this.#exchange.isUsable
   }
 
   /** A PRAGMA has, or may have, changed how the server treats this connection. */
@@ -203,22 +146,13 @@ export class Session {
     return this.#discardedFailure
   }
 
-  close(reason: DqliteError = new DqliteError('CLOSED', `the session with ${this.address} is closed`)): void {
-    if (this.#failure) return
-    this.#failure = reason
-    this.#socket.off('data', this.#onData)
-    this.#socket.destroy()
-    const receiver = this.#receiver
-    this.#receiver = undefined
-    receiver?.reject(reason)
-    this.onClosed()
+  close(reason?: DqliteError): void {
+    this.#exchange.close(reason)
   }
 
   /** The connection ends, and who waits for its answers is not told before `close`. */
   mute(): void {
-    this.#isMute = true
-    this.#socket.off('data', this.#onData)
-    this.#socket.destroy()
+    this.#exchange.mute()
   }
 
   // ------------------------------------------------------------------------------------------------ requests
@@ -231,9 +165,9 @@ export class Session {
   ): Promise<ResponseOf<Type>> {
     this.#begin([this.#encode(request)], deadline)
     try {
-      return this.#expect(await this.#receive(), expected)
+      return this.#expect(await this.#exchange.receive(), expected)
     } finally {
-      this.#end()
+      this.#exchange.end()
     }
   }
 
@@ -241,13 +175,13 @@ export class Session {
   async metrics(deadline: Deadline, format = metricsFormat): Promise<string | undefined> {
     this.#begin([requestPieces({ type: 'cluster', format })], deadline)
     try {
-      const response = this.#decode(await this.#receive())
+      const response = this.#decode(await this.#exchange.receive())
       const isUnknown = response.type === 'failure' && errorFromWire(response.code, response.message).code === 'PARSE'
       if (isUnknown || response.type === 'servers') return undefined
       if (response.type === 'metrics') return response.json
       throw this.#unexpected(response, 'metrics')
     } finally {
-      this.#end()
+      this.#exchange.end()
     }
   }
 
@@ -262,12 +196,12 @@ export class Session {
       deadline,
     )
     try {
-      const first = this.#expectOrFailure(await this.#receive(), expected[0])
+      const first = this.#expectOrFailure(await this.#exchange.receive(), expected[0])
       // A member that stops says this once for both: to wait for more would turn it into an unknown outcome.
-      if (first instanceof DqliteError && this.hasRefusedWhole(first)) throw this.#fail(first)
-      return [first, this.#expectOrFailure(await this.#receive(), expected[1])]
+      if (first instanceof DqliteError && this.hasRefusedWhole(first)) throw this.#exchange.fail(first)
+      return [first, this.#expectOrFailure(await this.#exchange.receive(), expected[1])]
     } finally {
-      this.#end()
+      this.#exchange.end()
     }
   }
 
@@ -288,16 +222,16 @@ export class Session {
     if (db instanceof DqliteError) throw db
     if (servers instanceof DqliteError) this.endIfLeaving(servers)
     this.#databaseId = db.id
-    this.#takesManyValues = this.#isOurs = (db.features & knowsBatch) !== 0
+    this.#takesManyValues = this.#exchange.isOurs = (db.features & knowsBatch) !== 0
     this.#hasPositions = (db.features & knowsPositions) !== 0
-    this.#requestBytesMax = Math.min(this.#messageBytesMax, db.features & requestBytesMask || Infinity)
-    if (!this.#isOurs && !this.isAtFollower) await this.#preventSpills(deadline)
+    this.#requestBytesMax = Math.min(this.#requestBytesMax, db.features & requestBytesMask || Infinity)
+    if (!this.#exchange.isOurs && !this.isAtFollower) await this.#preventSpills(deadline)
     return servers instanceof DqliteError ? [] : servers.servers
   }
 
   /** For a failure that its caller can do without. A member that stops refuses one request: the next would be left in doubt. */
   endIfLeaving(error: unknown): void {
-    if (error instanceof DqliteError && error.code === 'NOT_LEADER') throw this.#fail(error)
+    if (error instanceof DqliteError && error.code === 'NOT_LEADER') throw this.#exchange.fail(error)
   }
 
   /**
@@ -317,7 +251,7 @@ export class Session {
 
   /** As our members do. Older ones of C would run the first statement, and say that all is done. */
   #refuseTail(sql: string): void {
-    if (!this.#isOurs && hasSeveralStatements(sql)) throw new DqliteError('SQLITE_ERROR', tailText)
+    if (!this.#exchange.isOurs && hasSeveralStatements(sql)) throw new DqliteError('SQLITE_ERROR', tailText)
   }
 
   /** Of the leader. Undefined: it is one of C dqlite's. */
@@ -331,7 +265,7 @@ export class Session {
 
   /** Of a follower: resolves when its queries show all up to there. */
   async reach({ term, index }: Position, deadline: Deadline): Promise<void> {
-    if (!this.#hasPositions) throw this.#fail(new DqliteError('PARSE', unrecognizedRequestText))
+    if (!this.#hasPositions) throw this.#exchange.fail(new DqliteError('PARSE', unrecognizedRequestText))
     await this.request({ type: 'reach', term, index }, 'empty', deadline)
     this.#reachedIndex = index
   }
@@ -351,7 +285,8 @@ export class Session {
       deadline,
     ).next()
     const version = rows[0]?.[0]
-    if (!done || typeof version !== 'number') throw this.#fail(this.#badResponse(`no number for ${sql}`))
+    if (!done || typeof version !== 'number')
+      throw this.#exchange.fail(this.#exchange.badResponse(`no number for ${sql}`))
     return version
   }
 
@@ -408,15 +343,15 @@ export class Session {
   }
 
   readonly #onFinalizeDue = (): void => {
-    if (this.#failure) return
-    if (this.#isBusy) this.#finalizeTimer = setTimeout(this.#onFinalizeDue, finalizeMs).unref()
-    else this.#write(this.#takeFinalizes())
+    if (!this.isUsable) return
+    if (this.#exchange.isBusy) this.#finalizeTimer = setTimeout(this.#onFinalizeDue, finalizeMs).unref()
+    else this.#exchange.write(this.#takeFinalizes())
   }
 
   #takeFinalizes(): Pieces[] {
     clearTimeout(this.#finalizeTimer)
     this.#finalizeTimer = undefined
-    this.#skippable += this.#finalizable.length
+    this.#exchange.skip(this.#finalizable.length)
     const { databaseId } = this
     return this.#finalizable
       .splice(0)
@@ -427,14 +362,14 @@ export class Session {
   query(request: ClientRequest, rowsOptions: RowOptions, deadline: Deadline, isWrite = false): Result {
     if (request.type === 'querySql') this.#refuseTail(String(request.sql))
     this.#begin([this.#encode(request)], deadline)
-    this.#readsAhead = isWrite
+    if (isWrite) this.#exchange.readAhead()
     if (request.type === 'querySql') this.#querySql = String(request.sql)
     return new Result(this, rowsOptions)
   }
 
   /** What a query writes is written, without a transaction around it. */
   get replicatesQueries(): boolean {
-    return this.#isOurs
+    return this.#exchange.isOurs
   }
 
   /**
@@ -442,7 +377,7 @@ export class Session {
    * says INCOMPLETE or LEADERSHIP_LOST instead; nothing like that is known of C dqlite.
    */
   hasRefusedWhole({ wire, message }: DqliteError): boolean {
-    if (!this.#isOurs) return false
+    if (!this.#exchange.isOurs) return false
     // An SQL function may fail with the second code, too.
     return (
       wire === errorKinds.NOT_LEADER.wire || (wire === errorKinds.NOT_FOUND.wire && message === 'no database opened')
@@ -460,15 +395,15 @@ export class Session {
     take: (answer: ResponseOf<'result'> | Rows) => void,
   ): Promise<void> {
     // Not tried: dqlite 1.11 leaves a request that it does not know without an answer.
-    if (!this.#isOurs) throw new DqliteError('PARSE', unrecognizedRequestText)
+    if (!this.#exchange.isOurs) throw new DqliteError('PARSE', unrecognizedRequestText)
     const stint = new Stint()
     this.#begin([await this.#encodeBatch(statements, stint)], deadline)
-    this.#readsAhead = true
+    this.#exchange.readAhead()
     let refusal: DqliteError | undefined
     try {
       for (let i = 0; i < statements.length;) {
         if (stint.pause) await stint.pause
-        const message = await this.#receive()
+        const message = await this.#exchange.receive()
         stint.add(statementValues)
         if (!statements[i]!.isQuery) {
           take(this.#expect(message, 'result'))
@@ -489,7 +424,7 @@ export class Session {
         if (rows.done) i++
       }
     } finally {
-      this.#end()
+      this.#exchange.end()
     }
     if (refusal !== undefined) throw refusal
   }
@@ -508,7 +443,7 @@ export class Session {
 
   #rowsOf(message: RawMessage, options: RowOptions): Rows {
     if (message.type !== responseCodes.rows) throw this.#unexpected(this.#decode(message), 'rows')
-    return this.#understand(() => decodeRows(message.body, options))
+    return this.#exchange.understand(() => decodeRows(message.body, options))
   }
 
   // ------------------------------------------------------------------------------------------------ for Result
@@ -518,19 +453,19 @@ export class Session {
     let message: RawMessage
     try {
       if (result.stint.pause) await result.stint.pause
-      message = await this.#receive()
+      message = await this.#exchange.receive()
       if (message.type !== responseCodes.rows) throw this.#unexpected(this.#decode(message), 'rows')
     } catch (error) {
       result.isDone = true
-      this.#end()
+      this.#exchange.end()
       throw error
     }
     // A value that the caller's policy refuses is not the connection's fault: the rest can still be drained.
-    const rows = this.#understand(() => decodeRows(message.body, result.options))
+    const rows = this.#exchange.understand(() => decodeRows(message.body, result.options))
     result.stint.add(valuesIn(rows, message))
     if (rows.done) {
       result.isDone = true
-      this.#end()
+      this.#exchange.end()
     }
     return rows
   }
@@ -541,72 +476,41 @@ export class Session {
    * instead (client-protocol §9.7).
    */
   async cancel(): Promise<void> {
-    if (this.#failure) return this.#end() // its deadline may serve another session next
-    assert(this.#isBusy)
+    if (!this.isUsable) return this.#exchange.end() // its deadline may serve another session next
+    assert(this.#exchange.isBusy)
     try {
-      this.#write([requestPieces({ type: 'interrupt' })])
+      this.#exchange.write([requestPieces({ type: 'interrupt' })])
       for (let discarded = 0; ; discarded++) {
-        const message = await this.#receive()
+        const message = await this.#exchange.receive()
         if (message.type === responseCodes.rows || message.type === responseCodes.failure) {
           if (message.type === responseCodes.failure)
             this.#discardedFailure = this.#unexpected(this.#decode(message), 'rows')
           if (discarded < drainMessagesMax) continue
-          throw this.#fail(new DqliteError('TOO_BIG', `more than ${drainMessagesMax} messages after INTERRUPT`))
+          throw this.#exchange.fail(
+            new DqliteError('TOO_BIG', `more than ${drainMessagesMax} messages after INTERRUPT`),
+          )
         }
         this.#expect(message, 'empty')
         return
       }
     } catch (error) {
       // Else the rest of the rows would answer the next request.
-      throw error instanceof DqliteError ? error : this.#fail(this.#givenUp(error))
+      throw error instanceof DqliteError ? error : this.#exchange.fail(this.#exchange.givenUp(error))
     } finally {
-      this.#end()
+      this.#exchange.end()
     }
   }
 
-  // ------------------------------------------------------------------------------------------------ exchange
+  // ------------------------------------------------------------------------------------------------ messages
 
   #begin(messages: Pieces[], deadline: Deadline): void {
-    deadline.check()
-    if (this.#failure)
-      throw new DqliteError('CONNECTION_LOST', `${this.#failure.message}; nothing was sent`, {
-        cause: this.#failure,
-        retry: 'safe',
-      })
-    // A session that has failed while nobody received stays busy.
-    assert(!this.#isBusy)
-    this.#isBusy = true
+    this.#exchange.begin(deadline)
     this.#discardedFailure = this.#querySql = undefined
-    this.#deadline = deadline
-    deadline.listen((error) => {
-      // The answer may be on its way: only a new connection tells it from the answer to a later request.
-      this.close(afterSending(error))
-    })
     const isAlone = messages.length === 1
     if (this.#finalizable.length > 0) messages.unshift(...this.#takeFinalizes())
     if (this.#passing !== undefined) this.#finalizeSoon(this.#passing)
     this.#passing = undefined
-    this.#write(messages, isAlone)
-  }
-
-  #end(): void {
-    if (!this.#isBusy) return
-    this.#isBusy = this.#readsAhead = false
-    this.#deadline?.unlisten()
-    this.#deadline = undefined
-    if (this.#failure) return
-    const unasked = this.#take()
-    if (unasked) this.#onUnasked(unasked)
-    else if (this.#socket.isPaused()) this.#socket.resume() // only a flowing socket notices its end
-  }
-
-  /** A member of ours that stops refuses the next request before it has come. */
-  #onUnasked(message: RawMessage | undefined): void {
-    this.close(
-      message?.type === responseCodes.failure
-        ? new DqliteError('CONNECTION_LOST', `${this.address} closed the connection`)
-        : this.#badResponse('bytes that nobody asked for'),
-    )
+    this.#exchange.write(messages, isAlone)
   }
 
   #encode(request: ClientRequest): Pieces {
@@ -626,106 +530,8 @@ export class Session {
     return message
   }
 
-  /**
-   * One write, however many messages, unless they are large. Others than the system get a copy of those, too: a member in this process
-   * would make one anyway, and a tunnel may do what it likes with its bytes, which are needed for a second try.
-   */
-  #write(messages: Pieces[], needsWhole = false): void {
-    this.#needsWholeWrite = needsWhole
-    this.#exchanges++
-    if (!this.#hasGreeted) {
-      this.#hasGreeted = true
-      messages.unshift([encodeHandshake()])
-    }
-    const pieces = messages.length === 1 ? messages[0]! : messages.flat()
-    if (this.#isOfSystem && lengthOf(pieces) >= lentBytesMin) for (const piece of pieces) this.#socket.write(piece)
-    else this.#socket.write(joined(pieces))
-  }
-
-  readonly #onData = (chunk: Uint8Array): void => {
-    this.#exchanges++
-    try {
-      this.#messages.push(chunk)
-    } catch (cause) {
-      return this.close(this.#givenUp(cause))
-    }
-    if (this.#receiver) {
-      const message = this.#take()
-      if (!message) return
-      const { resolve } = this.#receiver
-      this.#receiver = undefined
-      resolve(message)
-    } else if (this.#isBusy) {
-      if (!this.#readsAhead) this.#socket.pause() // the consumer is slower than the server: the rest waits in the kernel
-    } else {
-      const wasAsked = this.#skippable > 0
-      const message = this.#take()
-      if (message !== undefined || !wasAsked) this.#onUnasked(message)
-    }
-  }
-
-  #receive(): Promise<RawMessage> {
-    return new Promise((resolve, reject) => {
-      const message = this.#failure && !this.#hasServerEnded ? undefined : this.#take()
-      if (message) {
-        resolve(message)
-      } else if (this.#failure) {
-        reject(this.#failure)
-      } else {
-        this.#receiver = { resolve, reject }
-        if (this.#socket.isPaused()) this.#socket.resume()
-      }
-    })
-  }
-
-  /** The next message that answers something else than a FINALIZE. Bytes that cannot be close the session. */
-  #take(): RawMessage | undefined {
-    try {
-      for (;;) {
-        const message = this.#messages.next()
-        if (!message || this.#skippable === 0) return message
-        this.#skippable--
-        // FINALIZE needs no leader: so says only a member that stops, and it runs nothing that came behind.
-        const refusal = message.type === responseCodes.failure ? decodeResponse(message) : undefined
-        if (this.#isOurs && refusal?.type === 'failure' && refusal.code === errorKinds.NOT_LEADER.wire) {
-          this.#fail(errorFromWire(refusal.code, refusal.message))
-          return undefined
-        }
-      }
-    } catch (cause) {
-      if (cause instanceof MessageTooLong && cause.bodyBytes <= announcedBytesMax)
-        this.#fail(
-          new DqliteError(
-            'TOO_BIG',
-            `${this.address} answers with ${cause.bodyBytes} bytes: at most ${this.#messageBytesMax} may come at once (messageBytesMax)`,
-            { cause, retry: 'unknown' },
-          ),
-        )
-      else if (cause instanceof MessageTooLong && cause.bodyBytes === announcedByHttp)
-        this.#fail(
-          this.#badResponse('HTTP: this is the port of something else, or of a proxy that does not pass TCP on'),
-        )
-      else this.#fail(this.#badResponse('a message that cannot be', cause))
-      return undefined
-    }
-  }
-
-  #fail(error: DqliteError): DqliteError {
-    this.close(error)
-    return this.#failure ?? error
-  }
-
-  #understand<T>(decode: () => T): T {
-    try {
-      return decode()
-    } catch (error) {
-      if (error instanceof DqliteError && error.code === 'UNSAFE_INTEGER') throw error
-      throw this.#fail(this.#badResponse('a message that does not decode', error))
-    }
-  }
-
   #decode(message: RawMessage): Response {
-    return this.#understand(() => decodeResponse(message))
+    return this.#exchange.understand(() => decodeResponse(message))
   }
 
   #expect<Type extends ResponseType>(message: RawMessage, expected: Type): ResponseOf<Type> {
@@ -738,26 +544,16 @@ export class Session {
     try {
       return this.#expect(message, expected)
     } catch (error) {
-      if (this.#failure || !(error instanceof DqliteError)) throw error
+      if (!this.isUsable || !(error instanceof DqliteError)) throw error
       return error
     }
   }
 
   #unexpected(response: Response, expected: ResponseType): DqliteError {
-    if (response.type !== 'failure') return this.#fail(this.#badResponse(`${response.type} instead of ${expected}`))
-    const meant = this.#isOurs ? undefined : meantByC(response, expected, this.#querySql)
+    if (response.type !== 'failure')
+      return this.#exchange.fail(this.#exchange.badResponse(`${response.type} instead of ${expected}`))
+    const meant = this.#exchange.isOurs ? undefined : meantByC(response, expected, this.#querySql)
     return meant ?? errorFromWire(response.code, inWords(response))
-  }
-
-  #givenUp(cause: unknown): DqliteError {
-    return new DqliteError('CONNECTION_LOST', `connection to ${this.address} was given up here: ${messageOf(cause)}`, {
-      cause,
-    })
-  }
-
-  #badResponse(what: string, cause?: unknown): DqliteError {
-    const detail = cause instanceof Error ? `: ${cause.message}` : ''
-    return new DqliteError('BAD_RESPONSE', `${this.address} sent ${what}${detail}`, { cause })
   }
 }
 
