@@ -1,7 +1,7 @@
 /**
- * SQL for logs and traces: the text of a statement, and of its error, without the values that stand in it; and other texts without private keys. Does not parse. SQLite takes text in
- * double quotes for a value where no column has that name, so it stays only if it is a name that the statement has where
- * nothing else can stand, or one that the schema has.
+ * SQL for logs and traces: the text of a statement, and of its error, without the values that stand in it. Does not parse. SQLite
+ * takes text in double quotes for a value where no column has that name, so it stays only if it is a name that the statement has
+ * where nothing else can stand, or one that the schema has.
  */
 
 /** Of a longer text only the beginning is shown. */
@@ -97,10 +97,3 @@ export function errorWithoutValues(message: string, shownSql: string): string {
     .replace(/(?<=fts5: missing row )-?\d+/, '?')
     .replace(/(?<=CHECK constraint failed: ).*/s, (condition) => withoutValues(condition))
 }
-
-/** PEM; DER in base64, or PEM in that; hexadecimal; a JWK. */
-const keyBeginning =
-  /-----BEGIN|(?<![A-Za-z0-9])M[A-I][A-Za-z0-9+/]{60}|LS0tLS1CRUdJ|(?<![0-9A-Fa-f])30[0-9A-Fa-f]{90}|"kty"\s*:/
-
-/** Of what should be a path or an option: a private key may have been passed in its place. */
-export const mayHoldKey = (text: string): boolean => keyBeginning.test(text)

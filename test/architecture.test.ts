@@ -27,7 +27,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
   raft: [],
   codec: ['raft/types', 'errors'],
   storage: ['codec/', 'raft/types', 'directories', 'errors', 'options', 'addon', 'seldom', 'turnwise-crc'],
-  network: ['codec/', 'raft/types', 'errors', 'options', 'redact', 'addon', 'seldom', 'turnwise-crc'],
+  network: ['codec/', 'raft/types', 'errors', 'options', 'addon', 'seldom', 'turnwise-crc'],
   engine: ['codec/bytes', 'codec/log-entry', 'errors', 'options', 'addon'],
   node: [
     'directories',

@@ -310,12 +310,12 @@ export class PageFile {
   }
 }
 
-/** What all databases of an engine have in common. */
 /** Of all databases: what one writes to the page file is not the work of others, of which the next would take its share. */
 interface Paging {
   endedAtMs: number
 }
 
+/** What all databases of an engine have in common. */
 interface OfEngine {
   readonly paging: Paging
   readonly slab: CommandSlab

@@ -10,8 +10,8 @@ import { isAbsolute, resolve } from 'node:path'
 import type tls from 'node:tls'
 import { DqliteError } from '../errors.js'
 import { tlsOptions, type TlsOptions } from '../options.js'
-import { mayHoldKey } from '../redact.js'
 import { parseAddress } from './dial.js'
+import { beginInBase64, mayHoldKey } from './key-text.js'
 import { nodeCrypto, nodeTls } from './openssl.js'
 import { limitHandshakes } from './tls-limits.js'
 
@@ -346,14 +346,15 @@ const isValidAt = (certificate: X509Certificate, atMs: number): boolean =>
 
 /** Ours, or that of an authority which it cannot do without: the one that expires first. */
 function firstToEnd(loaded: Loaded): X509Certificate {
-  let way = loaded.firstToEnd === undefined ? wayUp(loaded, Date.now()) : undefined
-  while (way !== undefined) {
-    loaded.firstToEnd = way.reduce((first, each) => (endOf(each) < endOf(first) ? each : first))
-    const afterMs = endOf(loaded.firstToEnd) + 1
-    way = wayUp(loaded, afterMs)
-    if (way?.every((each) => isValidAt(each, afterMs)) !== true) break
-  }
-  return (loaded.firstToEnd ??= loaded.chain[0]!)
+  return (loaded.firstToEnd ??= lastOf(loaded, wayUp(loaded, Date.now()) ?? [loaded.chain[0]!]))
+}
+
+/** A way ends with the first of its certificates. Another one may be taken then, if an authority was signed twice. */
+function lastOf(loaded: Loaded, way: readonly X509Certificate[]): X509Certificate {
+  const ending = way.reduce((first, each) => (endOf(each) < endOf(first) ? each : first))
+  const afterMs = endOf(ending) + 1
+  const next = wayUp(loaded, afterMs)
+  return next?.every((each) => isValidAt(each, afterMs)) === true ? lastOf(loaded, next) : ending
 }
 
 /**
@@ -468,9 +469,6 @@ function isPipe(path: string): boolean {
     return false
   }
 }
-
-/** What would be quoted as a path that cannot be read, with a key that may be in it. */
-const beginInBase64 = Buffer.from('-----BEGIN').toString('base64').slice(0, 12)
 
 function checkShape(options: unknown): asserts options is TlsOptions {
   if (typeof options !== 'object' || options === null || Array.isArray(options))

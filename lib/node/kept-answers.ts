@@ -2,11 +2,10 @@
  * How much the batches of all databases keep of answers until their commits. Knows bytes; does not know what becomes of a batch that
  * has too many.
  */
+import { ordinaryBytesMax } from './unsent-answers.js'
 
 /** Of one batch. */
 const ownBytesMax = 64 * 1024 * 1024
-/** So much every batch may keep. */
-const ordinaryBytesMax = 256 * 1024
 
 export class KeptAnswers {
   readonly #bytesMax: number

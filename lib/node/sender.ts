@@ -1,8 +1,7 @@
 /**
  * Sends what Raft wants sent. Most messages leave at once; entries whose data was evicted are read from the log first, large
  * ones need some turns for their checksum, snapshots are streamed from disk, and what goes to the same peer waits behind them,
- * but for signs of life. Decides nothing: what cannot be
- * sent is reported, and Raft tries again.
+ * but for signs of life. Decides nothing: what cannot be sent is reported, and Raft tries again.
  */
 import { strict as assert } from 'node:assert'
 

@@ -5,8 +5,8 @@
  */
 import type { ServerWire } from '../network/dial.js'
 
-/** So much every connection may hold: none is closed for it. */
-const ordinaryBytesMax = 256 * 1024
+/** So much of answers every connection may hold, whatever the others do. */
+export const ordinaryBytesMax = 256 * 1024
 
 export class UnsentAnswers {
   readonly #bytesMax: number
