@@ -349,5 +349,5 @@ function remedyFor(cause: unknown, dir: string): string {
   const first = isMissing(cause)
     ? `: files of ${dir} were removed or moved while it ran. If it was only renamed, start the node on it (not on a copy)`
     : `; nothing is acknowledged that its disk does not hold. Look at the disk of ${dir} (dmesg, smartctl); when it works start the node again`
-  return `${first}, otherwise remove this member and add one with a new id and an empty directory`
+  return `${first}, otherwise remove this member and add one with a new id and an empty directory (if it is the only one, restore a backup)`
 }

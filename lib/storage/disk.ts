@@ -138,10 +138,8 @@ export async function writeAll(file: DiskFile, bytes: Uint8Array, position: numb
   }
 }
 
-/** Of one call; more takes several, or it would pass for one that hangs. */
-const readBytesMax = 8 * 1024 * 1024
-/** For who is told of each: 100 ms of a slow disk, a third of a short election timeout. */
-const toldReadBytesMax = 2 * 1024 * 1024
+/** Of one call, or it would pass for one that hangs: 100 ms of a slow disk, a third of a short election timeout. */
+export const readBytesMax = 2 * 1024 * 1024
 
 /** Fills the target as far as the file goes. */
 export async function readFully(
@@ -150,10 +148,9 @@ export async function readFully(
   position: number,
   onPiece?: () => void,
 ): Promise<number> {
-  const bytesMax = onPiece === undefined ? readBytesMax : toldReadBytesMax
   let done = 0
   while (done < target.byteLength) {
-    const n = await file.read(target.subarray(done, done + bytesMax), position + done)
+    const n = await file.read(target.subarray(done, done + readBytesMax), position + done)
     if (n === 0) break
     done += n
     onPiece?.()

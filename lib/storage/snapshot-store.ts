@@ -27,6 +27,7 @@ import {
   diskFailed,
   isFull,
   isMissing,
+  readBytesMax,
   readFully,
   readWhole,
   systemError,
@@ -466,10 +467,9 @@ export class DiskSnapshotStore implements SnapshotStore {
 // ------------------------------------------------------------------------------------------------------- reading
 
 /**
- * Each read costs a turn of the loop, which may be long in an application. So they double, from one piece up to this; but only while
+ * Each read costs a turn of the loop, which may be long in an application. So they double, from one piece up to `readBytesMax`; but only while
  * they are quick, or a slow disk would pass for one that has stalled, and the receiver of a snapshot would give up.
  */
-const readBytesMax = 2 * 1024 * 1024
 const quickReadMsMax = 250
 /** For so long pieces follow each other, with what their taker does; then others have the loop. */
 const sliceMs = 2

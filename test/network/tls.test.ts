@@ -12,6 +12,7 @@ import { Credentials } from '../../lib/network/credentials.js'
 import { dial } from '../../lib/network/dial.js'
 import { Listener, type ListenerOptions, type PeerConnection } from '../../lib/network/listener.js'
 import { TlsAcceptor } from '../../lib/network/tls-acceptor.js'
+import { limitHandshakes } from '../../lib/network/tls-limits.js'
 import { tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
 import { Authority } from '../support/certificates.js'
 import { closed, connectTo, rawServer, until } from './sockets.js'
@@ -530,7 +531,9 @@ test("a stranger's chain is checked no further than to its first fault: the rest
 
 /** With so many bytes of names. */
 const largeOf = (issuer: Authority, bytes: number): tls.ConnectionOptions => {
-  const { cert, key } = issuer.issue({ names: Array.from({ length: bytes / 64 }, () => 'a'.repeat(62)) })
+  const { cert, key } = issuer.issue({
+    names: ['127.0.0.1', ...Array.from({ length: bytes / 64 }, () => 'a'.repeat(62))],
+  })
   return { cert, key }
 }
 
@@ -598,6 +601,15 @@ test('who answers at an address has such limits, too, and does not choose the nu
   await refuses({ ...withRsa, maxVersion: 'TLSv1.2', ciphers, dhparam: 'auto' }, /it refused us: handshake failure/)
 })
 
+test('a server may show certificates of 99 KiB, and not of 100', async (t) => {
+  const dialled = async (bytes: number): Promise<tls.TLSSocket> =>
+    secure(await otherServer(t, largeOf(authority, bytes)), { timeoutMs: 60_000 })
+  const socket = await dialled(99 * 1024)
+  t.true(socket.authorized)
+  socket.destroy()
+  await t.throwsAsync(dialled(100 * 1024), { code: 'NO_CONNECTION', message: /102400 if it was dialled/ })
+})
+
 test('a server may name hundreds of authorities', async (t) => {
   const many = Array.from({ length: 500 }, (_, i) => new Authority(`tests only: ${i}`.padEnd(60, 'x')).cert)
   const socket = await secure(await otherServer(t, { ...member, ca: [member.ca, ...many] }), { timeoutMs: 60_000 })
@@ -615,10 +627,13 @@ test.serial('a process that allows only the suites of TLS 1.3 can dial', async (
 })
 
 test('a server that would compress its certificates is not asked to', async (t) => {
-  const address = await otherServer(t, { ...member, certificateCompression: ['zlib', 'brotli', 'zstd'] })
-  const socket = await secure(address, { timeoutMs: 60_000 })
+  const compressing = { ...member, certificateCompression: ['zlib', 'brotli', 'zstd'] as const }
+  // Node asks for none unless it is told to; that may change.
+  const secureContext = tls.createSecureContext(compressing)
+  limitHandshakes(secureContext, 'dialling')
+  const socket = connectTls(t, await otherServer(t, compressing), { secureContext })
+  await once(socket, 'secureConnect')
   t.true(socket.authorized)
-  socket.destroy()
 })
 
 test('a greeting of more than 16 KiB is not read', async (t) => {

@@ -37,7 +37,8 @@ export interface CertificateOptions {
 function der(tag: number, ...parts: readonly Uint8Array[]): Buffer {
   const body = Buffer.concat(parts)
   const { length } = body
-  const head = length < 128 ? [length] : length < 256 ? [0x81, length] : [0x82, length >> 8, length & 0xff]
+  const digits = [16, 8, 0].filter((bits) => length >> bits > 0).map((bits) => (length >> bits) & 0xff)
+  const head = length < 128 ? [length] : [0x80 | digits.length, ...digits]
   return Buffer.concat([Buffer.from([tag, ...head]), body])
 }
 const sequence = (...parts: readonly Uint8Array[]): Buffer => der(0x30, ...parts)
