@@ -25,6 +25,7 @@ import { say, tell } from './output.js'
 import { filesNamed, removeAbandoned } from './backup-leftovers.js'
 import { BackupSeries } from './backup-series.js'
 import { whyOutdated } from './backup-source.js'
+import { inTurn } from './backup-turn.js'
 import { comeLast, BackupPace } from './backup-pace.js'
 import { Progress } from './progress-bar.js'
 import { isPart } from './restore-parts.js'
@@ -337,9 +338,11 @@ async function writeWhole(
     }
     // All that needs room comes before anything has its name.
     await writeFile(partialSum, checksumLine(sha256, path.basename(file)), { mode: 0o600, flush: true })
-    await checkName(file, flags) // minutes may have passed
-    work.signal.throwIfAborted()
-    await putInPlace(partial, file)
+    await inTurn(path.dirname(file), async () => {
+      await checkName(file, flags) // minutes may have passed
+      work.signal.throwIfAborted()
+      await putInPlace(partial, file)
+    })
     return { sha256, doubt }
   } catch (cause) {
     const isOfAnother = (cause as NodeJS.ErrnoException).code === 'EEXIST'
@@ -349,10 +352,7 @@ async function writeWhole(
   }
 }
 
-/**
- * With its sum, which at no moment stands beside a file that is not its own, unless two runs are here at once for one name. A failure
- * says what is there now.
- */
+/** With its sum, which at no moment stands beside a file that is not its own. A failure says what is there now. */
 async function putInPlace(partial: string, file: string): Promise<void> {
   const sum = checksumFile(file)
   await rm(sum, { force: true })

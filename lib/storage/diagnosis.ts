@@ -240,7 +240,7 @@ export function judge(dir: string, found: Examination, names: readonly string[],
       return {
         verdict: 'empty',
         advice: wasEmptied
-          ? `What was stored here is in ${quarantinePrefix}…: a member with a NEW id (not 1) may start here. Under its old id it has forgotten its vote and its entries.`
+          ? `What was stored here is in ${quarantinePrefix}…: a member with a NEW id (not 1, which founds a cluster of its own) may start here. Under its old id it has forgotten its vote and its entries.`
           : 'Nothing was stored here yet: a new member may start here.',
         repair: undefined,
       }
@@ -316,7 +316,7 @@ export function judge(dir: string, found: Examination, names: readonly string[],
         verdict: 'membersUnknown',
         advice:
           `${asSentence(refusal.message)} It cannot fetch anything, because ${plan.because}: remove this member, and add it again ` +
-          `with an empty directory and a NEW id (not 1). If there are none, no other voter has its entries. ${way}`,
+          `with an empty directory and a NEW id (not 1, which founds a cluster of its own). If there are none, no other voter has its entries. ${way}`,
         repair: undefined,
       }
     return {
