@@ -110,7 +110,7 @@ export interface Peer {
  *   bit 3: it has lost entries: it does not campaign, and may vote for nobody of this term (decision 14)
  *   bit 4: its disk has stalled; with bit 2
  *   bits 5–6: so many voters have lately asked it for its vote (strays.ts), or more than three
- *   bit 7: its host is busy with other work most of the time: it would be a slow leader
+ *   bit 7: its host is busy with other work most of the time, or it has much to apply, as after a start: it would be a slow leader
  *   bits 8–31: for how long it keeps silent, in the unit of `now`; 0: it does not say
  */
 export const featureVoteSilence = 1
@@ -119,6 +119,8 @@ export const featureDiskSlow = 4
 export const featureForgetful = 8
 export const featureDiskStalled = 16
 export const featureBusy = 128
+/** Of `committedBytesMax` each; with more a member is busy. */
+const unappliedStepsMax = 32
 const strayUnit = 2 ** 5
 const straysMax = 3
 const silenceUnit = 2 ** 8
@@ -313,7 +315,8 @@ export class Core {
       (this.isDiskSlow ? featureDiskSlow : 0) +
       (this.isDiskStalled ? featureDiskStalled : 0)
     const strays = strayUnit * Math.min(this.strays.countAt(this.ticksSinceStart), straysMax)
-    const busy = this.isBusy ? featureBusy : 0
+    const hasMuchToApply = this.unappliedBytes > unappliedStepsMax * this.options.committedBytesMax
+    const busy = this.isBusy || hasMuchToApply ? featureBusy : 0
     return this.#features + disk + strays + busy + (this.#isForgetfulAt(persisted) ? featureForgetful : 0)
   }
 

@@ -119,7 +119,7 @@ export function needOfTerm(core: Core): { readonly voter: ServerId; readonly hei
   )
   const voter = voters.find(({ isForgetful }) => isForgetful)
   if (voter === undefined || isShortOfVotes(core)) return undefined
-  return { voter: voter.id, heir: voters.reduce((best, one) => (isBetterHeir(one, best) ? one : best)).id }
+  return { voter: voter.id, heir: voters.reduce((best, one) => (isBetterHeir(core, one, best) ? one : best)).id }
 }
 
 /**
@@ -134,25 +134,32 @@ export function succeedItself(core: Core, leadership: Leadership): void {
   campaign(core)
 }
 
-/** Prefers one that may campaign, then one that is reached, whose disk is good, that has most, that was heard last. */
+/** Prefers one that may campaign, then one that is reached, whose disk is good, that can serve at once, that has most, that was heard last. */
 function furthestVoter(core: Core, leadership: Leadership, except?: ServerId): Progress | undefined {
   let best: Progress | undefined
   for (const { id, role } of core.configuration.servers) {
     const progress = leadership.others.get(id)
     if (role !== 'voter' || progress === undefined || id === except) continue
-    if (best === undefined || isBetterHeir(progress, best)) best = progress
+    if (best === undefined || isBetterHeir(core, progress, best)) best = progress
   }
   return best
 }
 
-function isBetterHeir(one: Progress, other: Progress): boolean {
+function isBetterHeir(core: Core, one: Progress, other: Progress): boolean {
   if (one.isForgetful !== other.isForgetful) return other.isForgetful
   if (one.isReached !== other.isReached) return one.isReached
   if (one.hasStalledDisk !== other.hasStalledDisk) return other.hasStalledDisk
   if (one.hasGoodDisk !== other.hasGoodDisk) return one.hasGoodDisk
+  if (one.isBusy !== other.isBusy && lacksLittle(core, one.isBusy ? other : one)) return other.isBusy
   if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex
   if (one.confirmedQuestion !== other.confirmedQuestion) return one.confirmedQuestion > other.confirmedQuestion
   return one.isActive && !other.isActive
+}
+
+/** It answers, and what it has not confirmed fits into one message. */
+function lacksLittle({ log, options }: Core, { isHeard, matchIndex }: Progress): boolean {
+  const lacking = log.lastIndex - matchIndex
+  return isHeard && log.countWithin(log.lastIndex, lacking, options.appendBytesMax) === lacking
 }
 
 /**
@@ -174,7 +181,7 @@ export function heir(core: Core): ServerId | undefined {
     if (!progress.isHeard || progress.matchIndex === 0) continue
     able++
     if (progress.isForgetful || progress.matchIndex < proof) continue
-    if (progress.hasGoodDisk && (best === undefined || isBetterHeir(progress, best))) best = progress
+    if (progress.hasGoodDisk && (best === undefined || isBetterHeir(core, progress, best))) best = progress
   }
   return able < majorityOf(voterCount(core.configuration)) ? undefined : best?.id
 }

@@ -1,7 +1,9 @@
 import test from 'ava'
 import {
+  all,
   append,
   appended,
+  bytes,
   Cluster,
   command,
   configurationEntry,
@@ -23,8 +25,9 @@ import {
   tick,
   timeoutNow,
 } from './support.js'
+import { featureBusy } from '../../lib/raft/core.js'
 import type { Raft } from '../../lib/raft/raft.js'
-import type { ServerId } from '../../lib/raft/types.js'
+import type { AppendEntriesResult, Message, ServerId } from '../../lib/raft/types.js'
 
 function transfer(raft: Raft, to?: ServerId) {
   return raft.step({ type: 'transfer', request: 7, to })
@@ -396,4 +399,29 @@ test('if the target is gone another one is asked, unless it was named or none is
     raft.step({ type: 'gone', server: 2n })
     t.deepEqual(askedOf(raft), asked)
   }
+})
+
+test('a voter that is busy is the heir only if the other one lacks much', (t) => {
+  const heirWhenOtherLacks = (lackingBytes: number): unknown => {
+    const raft = leader({ appendBytesMax: 100 })
+    propose(raft, bytes(lackingBytes))
+    settle(raft)
+    receive(raft, 2n, appended(2, 3, 1 + featureBusy))
+    settle(raft)
+    transfer(raft)
+    receive(raft, 3n, appended(2, 3))
+    return askedOf(raft)[0]?.[0]
+  }
+  t.deepEqual([96, 104].map(heirWhenOtherLacks), [3n, 2n])
+})
+
+test('a follower that has much to apply says that it is busy', (t) => {
+  const raft = server({ committedBytesMax: 8 })
+  const isBusyAfter = (message: Message): boolean => {
+    receive(raft, 2n, message)
+    return ((all(settle(raft)).at(-1) as AppendEntriesResult).features & featureBusy) !== 0
+  }
+  t.true(isBusyAfter(append(2, [1, 1], [command(2, 2, bytes(264))], 1)))
+  isBusyAfter(append(2, [2, 2], [], 2))
+  t.false(isBusyAfter(append(2, [2, 2], [], 2)))
 })
