@@ -38,6 +38,8 @@ const peersMax = 256
  */
 const largeStrangersMax = 2
 
+export type WhoseBacklogs = 'all' | 'all but C'
+
 export class Transport {
   readonly #options: TransportOptions
   readonly #outbound = new Map<ServerId, Outbound>()
@@ -178,10 +180,11 @@ export class Transport {
     for (const outbound of this.#outbound.values()) outbound.endSnapshot()
   }
 
-  /** What waits for anybody is lost, snapshots too; the connections of those who have kept pace stay. */
-  dropBacklogs(): void {
+  /** What waits for these is lost, snapshots too; the connections of those who have kept pace stay. */
+  dropBacklogs(whose: WhoseBacklogs): void {
     this.#backlogDrops++
-    for (const outbound of this.#outbound.values()) outbound.dropBacklog()
+    for (const [to, outbound] of this.#outbound)
+      if (whose === 'all' || this.#inbound.get(to)?.isOfC !== true) outbound.dropBacklog()
   }
 
   async #sendSnapshot(

@@ -821,7 +821,9 @@ export class RaftDriver implements Replicator {
     this.#proposer.onLeadershipLost()
     this.#requests.failReads()
     // While those bytes arrive we count as a leader there (`onArriving`), and our votes would wait behind them.
-    this.#sender?.dropBacklogs(term)
+    // Not so at a C member, which is silent while a message arrives. That may be why we step down: begun anew, it would never arrive.
+    const mayLeadAgain = this.#isRunning() && this.#raft.term === term
+    this.#sender?.dropBacklogs(term, mayLeadAgain ? 'all but C' : 'all')
     // Connections that saw the speculative view must be closed before it is dropped, and dropped before anything
     // of the next leader is applied (vfs constraints 14 and 15).
     const abandoning = Promise.all(this.#leadershipLostListeners.map(async (listener) => listener()))

@@ -7,7 +7,7 @@ import { strict as assert } from 'node:assert'
 
 import { payloadBytesMax } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
-import type { Transport } from '../network/transport.js'
+import type { Transport, WhoseBacklogs } from '../network/transport.js'
 import type { AppendEntries, Entry, Envelope, Index, InstallSnapshot, ServerId, Term } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
 
@@ -78,9 +78,9 @@ export class Sender {
   }
 
   /** This member leads that term no more: what it had for its followers does not leave, also if it is still being read. */
-  dropBacklogs(term: Term): void {
+  dropBacklogs(term: Term, whose: WhoseBacklogs): void {
     this.#endedTerm = term
-    this.#options.transport.dropBacklogs()
+    this.#options.transport.dropBacklogs(whose)
   }
 
   /** Waits for what is being read. Snapshots that are on their way end here. */

@@ -167,7 +167,7 @@ test.serial('large entries arrive as others do', async (t) => {
   await arrives(c, large)
   // What is being summed belongs to the backlog.
   const dropped = a.transport.sendLarge(to(b, large))
-  a.transport.dropBacklogs()
+  a.transport.dropBacklogs('all')
   await dropped
   await a.transport.sendLarge(to(b, other))
   await arrives(b, other)
@@ -577,6 +577,22 @@ test.serial(
     for (const each of [follower, ours, other]) await each.close()
   },
 )
+
+test.serial('the backlog of a C member can be spared: it is silent while that arrives', async (t) => {
+  const [leader, ours, other] = [await member(1n), await member(2n), await member(3n)]
+  ours.transport.send([to(leader, vote(1))])
+  const raw = await connectTo(leader.address)
+  raw.write(Buffer.concat([encodeConnect(other.id, other.address), ...encodeMessage(append(1, 0, 0), other.id)]))
+  await until(() => leader.received.length === 2, 'both')
+  // Nothing is connected yet, so these wait.
+  leader.transport.send([to(ours, vote(2)), to(other, vote(2))])
+  leader.transport.dropBacklogs('all but C')
+  leader.transport.send([to(ours, vote(3)), to(other, vote(3))])
+  await until(() => terms(ours).includes(3) && terms(other).includes(3), 'the later ones')
+  t.deepEqual([terms(ours), terms(other)], [[3], [2, 3]])
+  raw.destroy()
+  for (const each of [leader, ours, other]) await each.close()
+})
 
 test.serial('nobody may call himself nobody, or us', async (t) => {
   const a = await member(1n)

@@ -214,6 +214,7 @@ function failToApply({ stateMachine, hand }: Driven): void {
 }
 
 const ends: Record<string, (node: Driven) => unknown> = {
+  'hears of a later term': ({ become }) => become({ state: 'follower', term: 99 }),
   'steps down within its term': ({ become }) => become({ state: 'follower' }),
   'steps down at a tick': ({ core, pass }) => {
     core.state = 'follower'
@@ -234,7 +235,8 @@ for (const [how, end] of Object.entries(ends))
     t.is(seen.readsUntil, 5000)
     end(node)
     t.deepEqual(await Promise.all(waiting.map(fate)), ['LEADERSHIP_LOST', 'NOT_LEADER', 'NOT_LEADER'])
-    t.deepEqual(await did(), ['drop backlogs', 'drop speculative'])
+    const dropped = how.startsWith('steps down') ? 'drop backlogs of all but C' : 'drop backlogs'
+    t.deepEqual(await did(), [dropped, 'drop speculative'])
     t.deepEqual([seen.readsUntil, driver.isLeader, propose()], [-Infinity, false, 'notLeader'])
     const late = [driver.whenApplied(0), read(driver), driver.barrier(), driver.change(removal)]
     const refused = how === 'stops' ? 'CLOSED' : 'NOT_LEADER'

@@ -207,7 +207,7 @@ test('who leads no more sends nothing of that term that was being read, or waite
   sender.send([{ to: 2n, address: 'peer 2', message: { type: 'installSnapshot', term: 1, snapshot } }])
   sender.send([append(3n, [evicted(1)]), append(3n, [evicted(2)]), heartbeat])
   await Promise.resolve()
-  sender.dropBacklogs(1)
+  sender.dropBacklogs(1, 'all')
   sender.send(kept)
   while (sender.isHeldUp(2n) || sender.isHeldUp(3n)) await new Promise(setImmediate)
   t.deepEqual({ sent, snapshots, reads }, { sent: kept, snapshots: [], reads: [[1, 1]] })

@@ -140,7 +140,7 @@ test.serial("a leader's is installed when old connections are closed and our own
   become({ state: 'follower' })
   await arrive(snapshotAt(40))
   hand({ snapshot: snapshotAt(40) })
-  t.deepEqual(await did(), ['drop backlogs', 'receive 40'])
+  t.deepEqual(await did(), ['drop backlogs of all but C', 'receive 40'])
   letGo()
   t.deepEqual((await did()).slice(0, 2), ['drop speculative', 'install 40'])
 })
@@ -152,7 +152,13 @@ test.serial(
     const room = new Room({ disk: new NodeDisk(), dir, reserveBytes: 0, retryMs: tickMs, onWarning: () => undefined })
     t.teardown(() => room.close())
     const state = { failure: undefined, lacksRoom: true }
-    const file = { state, excessBytes: Infinity, pause: () => undefined, findRoom: () => !state.lacksRoom }
+    const file = {
+      state,
+      excessBytes: Infinity,
+      pause: () => undefined,
+      backlog: () => undefined,
+      findRoom: () => !state.lacksRoom,
+    }
     const { arrive, hand, did, pass, steps, seen } = driven(t, {}, 'lease', new PageKeeper(file, { room, dir }))
     const isAcknowledged = (): boolean => steps.some(({ type }) => type === 'snapshotInstalled')
     await arrive(snapshotAt(30))

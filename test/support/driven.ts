@@ -6,7 +6,7 @@ import { mock } from 'node:test'
 import type { ExecutionContext } from 'ava'
 import type { Database } from '../../lib/engine/database.js'
 import type { DqliteError } from '../../lib/errors.js'
-import type { Transport } from '../../lib/network/transport.js'
+import type { Transport, WhoseBacklogs } from '../../lib/network/transport.js'
 import { Drain } from '../../lib/node/drain.js'
 import { RaftDriver, type RaftDriverOptions } from '../../lib/node/raft-driver.js'
 import { nodeLimits, type NodeLimits, type ReadConsistency } from '../../lib/options.js'
@@ -153,7 +153,7 @@ export function driven(
   } as unknown as RaftDriverOptions)
   driver.start({
     send: (envelopes: Envelope[]) => envelopes.forEach(({ address }) => note(`send ${address}`)),
-    dropBacklogs: () => note('drop backlogs'),
+    dropBacklogs: (whose: WhoseBacklogs) => note(whose === 'all' ? 'drop backlogs' : `drop backlogs of ${whose}`),
     endSnapshots: () => undefined,
   } as unknown as Transport)
 
