@@ -190,6 +190,8 @@ function tuneCollector(): void {
   // Pages pass through as Buffers, a few MB of them alive at a time. V8 counts what passed against its small heap and would
   // mark it again and again under load, for a seventh of the commits; a larger step costs a few MB.
   v8.setFlagsFromString('--heap-growing-percent=1500')
+  // Young objects are few. Where processors are busy, a collection would take longest waiting for its helpers to get one.
+  v8.setFlagsFromString('--no-parallel-scavenge')
   // Or it marks all the same at 64 MB of buffers, as one large transaction has. Another V8 may not know the flag, and would complain.
   if (process.versions.v8.startsWith('14.')) v8.setFlagsFromString('--external-memory-accounted-in-global-limit')
 }
