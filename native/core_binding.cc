@@ -7,7 +7,6 @@
 #include <cassert>
 #include <utility>
 
-#include "page_file.h"
 
 #if defined(__GLIBC__)
 #include <malloc.h>
@@ -74,6 +73,7 @@ napi_value EngineCore::RunOnWorker(Job described, Kind kind, Admission::Shape sh
 WorkerPool& EngineCore::PoolOf(Kind kind) {
   if (kind == Kind::kQuery) return pool_;
   if (kind == Kind::kCompiling) return compiling_pool_;
+  if (kind == Kind::kPaging) return paging_pool_;
   return kind == Kind::kUrgent ? urgent_pool_ : discard_pool_;
 }
 
@@ -113,6 +113,12 @@ void EngineCore::Discard(std::shared_ptr<void> unused) {
 // That pool has one thread, which takes its jobs in order.
 napi_value EngineCore::WhenDiscarded() { return RunOnWorker({nullptr, [] {}, [] { return 0; }}, Kind::kDiscarding); }
 
+vfs::PageFile::Writer EngineCore::PageWriter() {
+  return [this](std::function<void()> job) { return paging_pool_.Submit(std::move(job)); };
+}
+
+napi_value EngineCore::WhenPagesWritten() { return RunOnWorker({nullptr, [] {}, [] { return 0; }}, Kind::kPaging); }
+
 void EngineCore::Trim() {
 #if defined(__GLIBC__)
   pool_.Submit([] { malloc_trim(0); });
@@ -129,7 +135,11 @@ void EngineCore::Stop() {
   urgent_pool_.Stop();
   schema_pool->Stop();
   discard_pool_.Stop();
-  if (vfs->options().page_file != nullptr) vfs->options().page_file->Close();
+  if (const auto& file = vfs->options().page_file) {
+    file->set_paused(true);  // nobody will read what is queued
+    paging_pool_.Stop();
+    file->Close();
+  }
   doorbell_ = nullptr;
   for (const std::unique_ptr<Job>& job : running_) job->SetBusy(false);
   functions = nullptr;  // gone with the last connection

@@ -20,6 +20,7 @@
 #include "doorbell.h"
 #include "extensions.h"
 #include "function_binding.h"
+#include "page_file.h"
 #include "sqlite_vfs.h"
 #include "worker_pool.h"
 
@@ -48,7 +49,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   ~EngineCore();
 
   // A job waits only for those of its kind. One that is urgent waits for none, and as a rule has the priority of the loop.
-  enum class Kind { kQuery, kCompiling, kUrgent, kDiscarding };
+  enum class Kind { kQuery, kCompiling, kUrgent, kDiscarding, kPaging };
   // Returns the promise.
   napi_value RunOnWorker(Job described, Kind kind, Admission::Shape shape = Admission::kNeverHeavy);
   // A job that waits for a thread ends here, as interrupted. False: there is none, or it has one.
@@ -63,6 +64,10 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   void Discard(std::shared_ptr<void> unused);
   // A promise that all is freed which was discarded so far: Stop would wait for that on the loop.
   napi_value WhenDiscarded();
+  // For the page file, which may live longer than this: Stop takes it away.
+  vfs::PageFile::Writer PageWriter();
+  // A promise that the writer has done what it was called for so far.
+  napi_value WhenPagesWritten();
   // A hint: without a thread, or with another C library, it does nothing.
   void Trim();
 
@@ -98,6 +103,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   // Everybody who writes waits for a writer's job. There is one for a database at most, so it needs no limit.
   WorkerPool urgent_pool_;
   WorkerPool discard_pool_{WorkerPool::Urgent{}, 1};
+  WorkerPool paging_pool_{WorkerPool::Urgent{}, 1};  // its disk may hang
   std::shared_ptr<engine::LoopTurn> loop_turn_;
   napi_threadsafe_function tell_loop_ = nullptr;
   std::unique_ptr<Doorbell> doorbell_;  // for workers, as long as there are any

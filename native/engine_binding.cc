@@ -4,6 +4,7 @@
 // Ownership: each JavaScript object holds one of the shared pointers below, so any order of garbage collection is fine.
 //   Engine → EngineCore → Vfs      Connection → engine::Connection → Vfs, Slot      Statement → engine::Statement → …
 #include <napi.h>
+#include <sys/mman.h>
 
 #include <algorithm>
 #include <cassert>
@@ -172,12 +173,13 @@ napi_value EngineTrim(const Call& call) {
   return call.Undefined();
 }
 
-// openPageFile(dir, memoryBytesMax) → 0, or -errno. Once, before the first database; the four below come after it.
+// openPageFile(dir, memoryBytesMax, hasWriter) → 0, or -errno. Once, before the first database; the six below come after it.
 napi_value EngineOpenPageFile(const Call& call) {
   const int descriptor = vfs::PageFile::CreateIn(call.Text(0));
   if (descriptor < 0) return call.FromInt(descriptor);
-  call.Self<EngineObject>()->core->vfs->set_page_file(
-      std::make_shared<vfs::PageFile>(descriptor, static_cast<uint64_t>(call.Number(1))));
+  EngineCore& core = *call.Self<EngineObject>()->core;
+  core.vfs->set_page_file(
+      std::make_shared<vfs::PageFile>(descriptor, static_cast<uint64_t>(call.Number(1)), call.Bool(2) ? core.PageWriter() : nullptr));
   return call.FromInt(0);
 }
 vfs::PageFile& PageFileOf(const Call& call) {
@@ -196,6 +198,8 @@ napi_value EnginePageFileState(const Call& call) {
 }
 napi_value EngineFindPageRoom(const Call& call) { return call.FromBool(PageFileOf(call).FindRoom()); }
 napi_value EngineExcessBytes(const Call& call) { return call.FromNumber(static_cast<double>(PageFileOf(call).ExcessBytes())); }
+napi_value EngineQueuedPageBytes(const Call& call) { return call.FromNumber(static_cast<double>(PageFileOf(call).QueuedBytes())); }
+napi_value EngineWhenPagesWritten(const Call& call) { return call.Self<EngineObject>()->core->WhenPagesWritten(); }
 
 // addExtension(path, entryPoint) → undefined, or what is wrong
 napi_value EngineAddExtension(const Call& call) {
@@ -353,6 +357,14 @@ napi_value DatabasePublish(const Call& call) {
 }
 napi_value DatabaseDrop(const Call& call) { return call.FromBool(DatabaseOf(call)->DropSpeculative()); }
 
+// While a large block is unmapped no other thread can map or unmap any memory, as malloc does: so it is emptied first, in steps.
+void GiveBackPages(uint8_t* data, size_t size) {
+  constexpr uintptr_t kStepBytes = 1 << 20;
+  const auto begin = reinterpret_cast<uintptr_t>(data);
+  for (uintptr_t at = begin + -begin % kStepBytes; at + kStepBytes <= begin + size; at += kStepBytes)
+    madvise(reinterpret_cast<void*>(at), kStepBytes, MADV_DONTNEED);  // refused: they go with the block
+}
+
 // A Buffer that owns memory of ours. A worker gives a large one back: 10 ms for 80 MB.
 napi_value OwningBuffer(const std::shared_ptr<EngineCore>& core, std::shared_ptr<void> memory, uint8_t* data, size_t size) {
   constexpr size_t kInlineFreeBytesMax = 4 << 20;
@@ -360,7 +372,9 @@ napi_value OwningBuffer(const std::shared_ptr<EngineCore>& core, std::shared_ptr
     std::shared_ptr<void> memory;
     std::weak_ptr<EngineCore> discarder;
   };
-  auto owner = std::make_unique<Owner>(Owner{std::move(memory), size > kInlineFreeBytesMax ? core : nullptr});
+  const bool is_large = size > kInlineFreeBytesMax;
+  if (is_large) memory = std::shared_ptr<uint8_t>(data, [block = std::move(memory), size](uint8_t* own) { GiveBackPages(own, size); });
+  auto owner = std::make_unique<Owner>(Owner{std::move(memory), is_large ? core : nullptr});
   const auto release = [](napi_env, void*, void* hint) {
     const std::unique_ptr<Owner> last(static_cast<Owner*>(hint));
     if (const auto discarder = last->discarder.lock()) discarder->Discard(std::move(last->memory));
@@ -868,6 +882,8 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("whenFreed", Export<EngineWhenFreed>),
           Method("openPageFile", Export<EngineOpenPageFile>),
           Method("pausePageFile", Export<EnginePausePageFile>),
+          Method("queuedPageBytes", Export<EngineQueuedPageBytes>),
+          Method("whenPagesWritten", Export<EngineWhenPagesWritten>),
           Method("pageFileState", Export<EnginePageFileState>),
           Method("findPageRoom", Export<EngineFindPageRoom>),
           Method("excessBytes", Export<EngineExcessBytes>),

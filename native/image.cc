@@ -84,6 +84,7 @@ Restore::Restore(std::string name, uint64_t bytes, const Options& options)
 
 const char* Restore::Write(const uint8_t* chunk, size_t bytes) {
   if (problem_ == nullptr) problem_ = Add(chunk, bytes);
+  if (database_ != nullptr) database_->store_->WriteOut();
   return problem_;
 }
 

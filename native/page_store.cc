@@ -92,21 +92,26 @@ class MemoryPageStore final : public PageStore {
     for (Slab* slab : slabs_) slabs::Free(slab);
   }
 
-  PageRef Add(const uint8_t* image) override {
-    if (partial_ == nullptr && !AddSlab()) return kNoPage;
+  Room TakeRoom() override {
+    if (partial_ == nullptr && !AddSlab()) return {kNoPage};
     Slab* slab = partial_;
     if (slab->trimmed < slab->freed) untrimmed_--;
     else if (slab->trimmed > 0) slab->trimmed--;
-    uint8_t* const page = slab->freed > 0 ? slab->Page(slab->free[--slab->freed]) : slab->UnusedPage();
+    const bool is_unused = slab->freed == 0;
+    const size_t number = is_unused ? 1 + slab->used : slab->free[--slab->freed];
+    uint8_t* const page = slab->Page(number);
     if (++slab->used == kSlabPages) Unlink(slab);
     ASAN_UNPOISON_MEMORY_REGION(page, kPageBytes);
-    std::memcpy(page, image, kPageBytes);
     pages_++;
-    return reinterpret_cast<PageRef>(page);
+    return {reinterpret_cast<PageRef>(page), is_unused && slab->touches_ahead && number % kPagesTouchedAtOnce == 0};
   }
 
-  void Overwrite(PageRef ref, const uint8_t* image) override {
-    std::memcpy(reinterpret_cast<uint8_t*>(ref), image, kPageBytes);
+  void Fill(Room room, const uint8_t* image) override {
+    constexpr int kPopulateWrite = 23;  // older headers lack MADV_POPULATE_WRITE
+    void* const page = reinterpret_cast<void*>(room.ref);
+    // Refused, before Linux 5.14: then by faults.
+    if (room.begins_fresh_memory) madvise(page, kPagesTouchedAtOnce * kPageBytes, kPopulateWrite);
+    std::memcpy(page, image, kPageBytes);
   }
 
   void Read(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const override {
@@ -154,18 +159,11 @@ class MemoryPageStore final : public PageStore {
  private:
   static constexpr size_t kSlabBytes = slabs::kBytes;
   static constexpr uint32_t kSlabPages = kSlabBytes / kPageBytes - 1;  // the first page is the slab's own
+  // A fault for each took 5.4 µs a page, sixteen at once 3.3.
+  static constexpr size_t kPagesTouchedAtOnce = 16;
 
   struct Slab {
     uint8_t* Page(size_t number) { return reinterpret_cast<uint8_t*>(this) + number * kPageBytes; }
-
-    // While none is freed. A fault for each took 5.4 µs a page, sixteen at once 3.3. Refused, before Linux 5.14: then by faults.
-    uint8_t* UnusedPage() {
-      constexpr size_t kPagesAtOnce = 16;
-      constexpr int kPopulateWrite = 23;  // older headers lack MADV_POPULATE_WRITE
-      const size_t number = 1 + used;
-      if (touches_ahead && number % kPagesAtOnce == 0) madvise(Page(number), kPagesAtOnce * kPageBytes, kPopulateWrite);
-      return Page(number);
-    }
 
     uint32_t used;
     uint32_t freed;    // so many numbers are in `free`; pages beyond used + freed were never handed out

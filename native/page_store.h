@@ -13,13 +13,24 @@ using PageRef = uint64_t;
 inline constexpr PageRef kNoPage = 0;
 inline constexpr bool IsOnDisk(PageRef ref) { return (ref & 1) != 0; }
 
-// Where page images live. Calls that change the set of images come one at a time; Read and ReadFromDisk may run beside them
-// for images that stay. Every image begins in memory, and only there can it be overwritten, and read without fail.
+// Where page images live. Calls that change the set of images come one at a time; Fill, Read and ReadFromDisk may run beside them
+// for images that stay. Every image begins in memory, and only there can it be filled, and read without fail.
 class PageStore {
  public:
   virtual ~PageStore() = default;
-  virtual PageRef Add(const uint8_t* image) = 0;  // kNoPage: no memory
-  virtual void Overwrite(PageRef ref, const uint8_t* image) = 0;
+  // kNoPage: no memory
+  PageRef Add(const uint8_t* image) {
+    const Room room = TakeRoom();
+    if (room.ref != kNoPage) Fill(room, image);
+    return room.ref;
+  }
+  // The same in two steps, of which the second takes the time: the first touch of memory. An image's own room may be filled again.
+  struct Room {
+    PageRef ref;
+    bool begins_fresh_memory = false;
+  };
+  virtual Room TakeRoom() = 0;
+  virtual void Fill(Room room, const uint8_t* image) = 0;
   virtual void Read(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const = 0;
   virtual void Free(PageRef ref) = 0;
   virtual uint64_t Pages() const = 0;
@@ -30,8 +41,10 @@ class PageStore {
   virtual uint64_t Releases() const { return 0; }
 
   // --- of a store that has a disk (page_file.h)
-  // The image leaves memory if that is short and the disk takes it. Returns its name from now on. Loop thread.
+  // The image is to leave memory if that is short and the disk takes any. Returns its name from now on. Loop thread.
   virtual PageRef PageOut(PageRef ref) { return ref; }
+  // Behind some of those: they are written now. To wake a thread for each would take longer than all else.
+  virtual void WriteOut() {}
   [[nodiscard]] virtual bool ReadFromDisk(PageRef, uint32_t /*offset*/, uint32_t /*bytes*/, uint8_t*) const { return false; }
   virtual uint64_t PagesOnDisk() const { return 0; }
 };

@@ -6,12 +6,14 @@
 
 #include <chrono>
 #include <csignal>
+#include <cstring>
 #include <iterator>
 #include <semaphore>
 #include <string>
 #include <thread>
 
 #include "test_support.h"
+#include "worker_pool.h"
 
 namespace {
 
@@ -38,6 +40,20 @@ void CheckUnreadable(const TestNode& node) {
   for (int i = 0; i < 2; i++) CHECK(image.Read(reinterpret_cast<uint8_t*>(bytes.data()), bytes.size()) == vfs::Image::kFailed);
 }
 
+// Its disk hangs until GoOn.
+struct HeldWriter {
+  vfs::PageFile::Writer Take() {
+    return [this](std::function<void()> given) {
+      CHECK(job == nullptr);
+      job = std::move(given);
+      return true;
+    };
+  }
+  void GoOn() { std::exchange(job, nullptr)(); }
+
+  std::function<void()> job;
+};
+
 }  // namespace
 
 TEST(DatabasesShareTheLimitOfMemoryAndARestoreKeepsIt) {
@@ -57,8 +73,8 @@ TEST(DatabasesShareTheLimitOfMemoryAndARestoreKeepsIt) {
   CHECK(problem == nullptr && one.Image() == image);
 }
 
-TEST(APartOfACheckpointWritesAMegabyteAtMost) {
-  for (const int rows : {250, 251, 252, 253, 254, 255, 256, 257, 1000}) {  // some end just behind a part
+TEST(APartOfACheckpointGivesUpFourMegabytesAtMost) {
+  for (const int rows : {1016, 1017, 1018, 1019, 1020, 1021, 1022, 1023, 3000}) {  // some end just behind a part
     const TestPageFile pages(0);
     const TestNode node(pages);
     Insert(node, *node.Connect(), rows);
@@ -66,7 +82,7 @@ TEST(APartOfACheckpointWritesAMegabyteAtMost) {
     for (vfs::Progress progress = vfs::Progress::kMore; progress != vfs::Progress::kDone;) {
       const uint64_t before = node->PagesOnDisk();
       progress = node->CheckpointPart(4096);
-      CHECK(node->PagesOnDisk() - before <= 257);
+      CHECK(node->PagesOnDisk() - before <= 1025);
     }
     CHECK(InMemory(node) == 1 && node.Image() == image);
   }
@@ -172,6 +188,85 @@ TEST(WhatTheDiskDoesNotTakeStaysInMemory) {
     CHECK(node->Checkpoint() && (node->PagesOnDisk() == 0) == (how == kBroken));
     CHECK(Query(*node.Connect(), "SELECT sum(n) FROM t") == "300\n");
   }
+}
+
+TEST(WhileTheDiskHangsPagesAreReadChangedAndFreedInMemory) {
+  HeldWriter writer;
+  const TestPageFile pages(0, writer.Take());
+  {
+    const TestNode node(pages);
+    Insert(node, *node.Connect(), 600);
+    CHECK(node->Checkpoint());
+    for (const char* sql : {"DELETE FROM t WHERE rowid > 300; VACUUM", "UPDATE t SET n = 3"}) {
+      CHECK(Exec(*node.Connect(), sql).empty());
+      node.Commit();
+      CHECK(node->Checkpoint());
+    }
+    const std::string image = node.Image();
+    CHECK(Query(*node.Connect(), "SELECT sum(n) FROM t") == "900\n");
+    CHECK(pages.Length() == 0 && node->PagesOnDisk() == 0);
+    CHECK(pages->QueuedBytes() == image.size() - wal::kPageBytes && pages->ExcessBytes() == image.size());
+    writer.GoOn();
+    CHECK(pages->QueuedBytes() == 0 && InMemory(node) == 1 && node.Image() == image);
+    Insert(node, *node.Connect(), 600);
+    CHECK(node->Checkpoint() && pages->QueuedBytes() > 2 * kMiB);
+  }
+  CHECK(pages->ExcessBytes() == 0 && pages.UsedBytes() > kMiB);
+  writer.GoOn();
+  CHECK(pages.UsedBytes() < kMiB / 8 && pages->failure().empty());
+}
+
+TEST(WhatIsQueuedDoesNotCountAgainstTheLimitOfMemory) {
+  HeldWriter writer;
+  const TestPageFile pages(100, writer.Take());
+  const TestNode node(pages);
+  Insert(node, *node.Connect(), 500);
+  CHECK(node->Checkpoint());
+  writer.GoOn();
+  CHECK(InMemory(node) > 90 && InMemory(node) <= 100);
+}
+
+TEST(WhatIsQueuedWhenTheDiskRefusesStaysInMemory) {
+  enum { kPaused, kFull, kBroken };
+  for (const int how : {kPaused, kFull, kBroken}) {
+    HeldWriter writer;
+    const TestPageFile pages(0, writer.Take());
+    {
+      const TestNode node(pages);
+      Insert(node, *node.Connect(), 100);
+      const std::string image = node.Image();
+      CHECK(node->Checkpoint());
+      if (how == kPaused) pages->set_paused(true);
+      else pages.Replace("/dev/full", how == kFull ? O_RDWR : O_RDONLY);
+      writer.GoOn();
+      pages.Mend();
+      CHECK(pages->QueuedBytes() == 0 && pages->ExcessBytes() == image.size() && pages.Length() == 0);
+      CHECK(node->PagesOnDisk() == 0 && node.Image() == image);
+    }
+    CHECK(pages->ExcessBytes() == 0);
+  }
+}
+
+// Places are freed, and taken by other images, while the writer is at them.
+TEST(BesideTheWriterEveryPlaceGetsItsLastImage) {
+  WorkerPool pool(WorkerPool::Urgent{}, 1);
+  const TestPageFile pages(0, [&pool](std::function<void()> job) { return pool.Submit(std::move(job)); });
+  const auto store = pages->MakeStore();
+  TestRandom random(1);
+  std::vector<std::pair<vfs::PageRef, uint8_t>> held(40);
+  uint8_t image[wal::kPageBytes];
+  for (int step = 0; step < 100000; step++) {
+    auto& [ref, filling] = held[random.Below(held.size())];
+    if (ref != vfs::kNoPage) {
+      CHECK(store->ReadFromDisk(ref, 0, sizeof image, image) && image[0] == filling);
+      store->Free(ref);
+    }
+    std::memset(image, ++filling, sizeof image);
+    ref = store->PageOut(store->Add(image));
+    store->WriteOut();
+  }
+  pool.Stop();
+  pages->Close();
 }
 
 TEST(APageThatTheDiskRefusesOrHasChangedIsNeverGivenOut) {

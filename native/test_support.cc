@@ -12,10 +12,10 @@
 
 using engine::Outcome;
 
-TestPageFile::TestPageFile(uint64_t memory_pages_max)
+TestPageFile::TestPageFile(uint64_t memory_pages_max, vfs::PageFile::Writer writer)
     : given_(vfs::PageFile::CreateIn(std::filesystem::temp_directory_path())), real_(dup(given_)) {
   CHECK(given_ >= 0 && real_ >= 0);
-  file = std::make_shared<vfs::PageFile>(given_, memory_pages_max * wal::kPageBytes);
+  file = std::make_shared<vfs::PageFile>(given_, memory_pages_max * wal::kPageBytes, std::move(writer));
 }
 
 TestPageFile::~TestPageFile() { close(real_); }

@@ -15,7 +15,7 @@
 // A page file in the temporary directory, and its disk.
 class TestPageFile {
  public:
-  explicit TestPageFile(uint64_t memory_pages_max);
+  explicit TestPageFile(uint64_t memory_pages_max, vfs::PageFile::Writer writer = nullptr);
   ~TestPageFile();
   TestPageFile(const TestPageFile&) = delete;
   TestPageFile& operator=(const TestPageFile&) = delete;

@@ -106,14 +106,16 @@ class WorkerGuard {
       : locked_(mutex.workers_.load(std::memory_order_relaxed) != 0 ? &mutex.mutex_ : nullptr) {
     if (locked_ != nullptr) locked_->lock();
   }
-  ~WorkerGuard() {
+  ~WorkerGuard() { Unlock(); }
+  void Unlock() {
     if (locked_ != nullptr) locked_->unlock();
+    locked_ = nullptr;
   }
   WorkerGuard(const WorkerGuard&) = delete;
   WorkerGuard& operator=(const WorkerGuard&) = delete;
 
  private:
-  std::mutex* const locked_;
+  std::mutex* locked_;
 };
 
 struct Options {

@@ -12,7 +12,7 @@ namespace vfs {
 using wal::GetBigEndian32;
 using wal::IndexHeader;
 
-constexpr uint32_t kPageOutWritesMin = 256;
+constexpr uint32_t kPageOutWritesMin = 1024;
 
 // A reader of a view that ends at frame M looks for the newest version of a page among the frames up to M, except those
 // that had been moved when it began, and then among the main pages. So frames up to the end of every view in use may be
@@ -65,8 +65,8 @@ void Database::PageOut(uint32_t frames_max) {
   assert(paged_out_ >= backfilled_);
   // One more: the last frame is moved beyond the checkpoint's part.
   const uint64_t until = std::min<uint64_t>(pub_.max_frame, uint64_t{paged_out_} + frames_max + 1);
-  // To write one takes as long as to move sixteen and more. Not the last one alone: Backfill does not ask again for that.
-  const uint32_t writes_max = std::max(kPageOutWritesMin, frames_max / 16);
+  // To give one up, with its checksum, takes as long as to move four. Not the last one alone: Backfill does not ask again for that.
+  const uint32_t writes_max = std::max(kPageOutWritesMin, frames_max / 4);
   for (uint32_t writes = 0; paged_out_ < until && (writes < writes_max || paged_out_ + 1 == pub_.max_frame); paged_out_++) {
     Frame& frame = frames_[paged_out_];
     const uint32_t number = GetBigEndian32(frame.header);
@@ -74,6 +74,7 @@ void Database::PageOut(uint32_t frames_max) {
     frame.page = store_->PageOut(frame.page);
     writes += IsOnDisk(frame.page);
   }
+  store_->WriteOut();
 }
 
 // Costs no copy: the image changes its owner.

@@ -74,7 +74,7 @@ int Database::ReadWal(uint64_t offset, int bytes, uint8_t* out) {
 }
 
 int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
-  const WorkerGuard guard(mutex_);
+  WorkerGuard guard(mutex_);
   File* writer = exclusive_[wal::kWriteLock];
   if (writer == nullptr) return SQLITE_IOERR_WRITE;
   if (offset == 0 && bytes == static_cast<int>(wal::kHeaderBytes)) {
@@ -122,12 +122,13 @@ int Database::WriteWal(uint64_t offset, int bytes, const uint8_t* data) {
   if (number > INT32_MAX || GetBigEndian32(frame.header + wal::kFrameSizeOffset) > std::max(spec_.pages, stated_pages_))
     return SQLITE_CORRUPT;
   NoteNewest(static_cast<uint32_t>(index) + 1, number);
-  if (frame.page != kNoPage) {
-    store_->Overwrite(frame.page, data);
-    return SQLITE_OK;
-  }
-  frame.page = store_->Add(data);
-  return frame.page == kNoPage ? SQLITE_NOMEM : SQLITE_OK;
+  const PageStore::Room room = frame.page != kNoPage ? PageStore::Room{frame.page} : store_->TakeRoom();
+  if (room.ref == kNoPage) return SQLITE_NOMEM;
+  frame.page = room.ref;
+  // Most of a large write's time goes here, so here its thread is likely to lose its processor: the loop would wait that long.
+  guard.Unlock();
+  store_->Fill(room, data);
+  return SQLITE_OK;
 }
 
 int64_t Database::MainBytes() const {

@@ -41,7 +41,7 @@ class WorkerPool {
   WorkerPool(const WorkerPool&) = delete;
   WorkerPool& operator=(const WorkerPool&) = delete;
 
-  // Loop thread. The queue holds at most one job per connection, and connections are limited.
+  // Loop thread, or one with its priority. The queue holds at most one job per connection, and connections are limited.
   // False: no thread can be had, the job is forgotten.
   bool Submit(std::function<void()> job, const void* owner = nullptr, Admission::Shape shape = Admission::kNeverHeavy);
   // Takes back the job of `owner` if it has not started. Else the function is empty.

@@ -188,13 +188,16 @@ export interface NativeEngine {
   database(name: Uint8Array, isReplicated: boolean): NativeDatabase | undefined
   drop(name: Uint8Array): boolean
   whenFreed(): Promise<number>
-  /** Once, before the first database; the four below come after it. 0, or -errno. */
-  openPageFile(dir: string, memoryBytesMax: number): number
+  /** Once, before the first database; the six below come after it. 0, or -errno. */
+  openPageFile(dir: string, memoryBytesMax: number, hasWriter: boolean): number
   pausePageFile(isPaused: boolean): void
   /** A text: how it has failed; else whether it lacks room. */
   pageFileState(): string | boolean
   findPageRoom(): boolean
   excessBytes(): number
+  queuedPageBytes(): number
+  /** Those that are queued now. */
+  whenPagesWritten(): Promise<number>
   /** Gives freed memory back to the system, on a worker. */
   trim(): void
   /** That of leases, before the first database. The caller keeps it. */

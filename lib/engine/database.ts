@@ -13,6 +13,7 @@ import { type NodeLimits, nodeLimits, nodeOptions } from '../options.js'
 import { engineAddon, nativeProgress } from './addon-engine.js'
 import { Connection } from './connection.js'
 import { usableProcessors } from './processors.js'
+import { PageFile } from './page-file.js'
 import { Reclaimer } from './reclaimer.js'
 import { CacheBudget } from './statement-cache.js'
 import type {
@@ -78,9 +79,6 @@ export const checkpointPartFrames = 4096
  * sees it goes through those that it has kept, too.
  */
 export const framesPerCheckpointPart = checkpointPartFrames / 4
-/** Of the time that others have had since, a checkpoint takes so much for the page file, in so many parts at most. */
-const pagingShare = 0.25
-const pagingPartsMax = 16
 /** Given back to the system in one turn of the loop: each may be a call of its own. */
 const trimPartImages = 256
 /** So many freed ones a database keeps for its next transactions while it is written, which may be once a second for years. */
@@ -113,7 +111,7 @@ export class Engine {
   readonly #slab: CommandSlab = { bytes: undefined, used: 0 }
   readonly #reclaimer: Reclaimer
   readonly #cacheBudget = new CacheBudget()
-  readonly #paging: Paging = { endedAtMs: 0 }
+  #pageFile: PageFile | undefined
   #pageOutFramesMin = Infinity
   #closing: Promise<void> | undefined
 
@@ -163,11 +161,12 @@ export class Engine {
    */
   openPageFile(dir: string, memoryBytesMax: number, framesMin = nodeOptions.checkpointFrames.default): PageFile {
     assert(this.#databases.size === 0)
-    const result = this.#native.openPageFile(dir, memoryBytesMax)
+    // A virtual clock would run on while a thread writes, for as long as chance has it.
+    const result = this.#native.openPageFile(dir, memoryBytesMax, this.#clock === undefined)
     if (result !== 0)
       throw new DqliteError('DISK_FAILED', `cannot create a file for pages in ${dir}: ${errnoName(result)}`)
     this.#pageOutFramesMin = framesMin
-    return new PageFile(this.#native)
+    return (this.#pageFile = new PageFile(this.#native))
   }
 
   /** A function of the application is being called: whoever says anything now stands inside a statement. */
@@ -203,7 +202,7 @@ export class Engine {
     if (native === undefined) return undefined
     const database = new Database(name, native, !isReplicated, {
       slab: this.#slab,
-      paging: this.#paging,
+      pageFile: this.#pageFile,
       reclaimer: this.#reclaimer,
       cacheBudget: this.#cacheBudget,
       pageOutFramesMin: this.#pageOutFramesMin,
@@ -276,48 +275,17 @@ export class Engine {
     // Not left to the collector: it does not know how large they are, and the application may keep its closed node.
     for (const { name, isHalfApplied } of this.databases()) if (!isHalfApplied) this.#native.drop(encodeKey(name))
     // A virtual clock would run on meanwhile, for as long as chance has it.
-    if (pages > freedAtOncePagesMax && this.#clock === undefined) await this.#native.whenFreed()
+    if (this.#clock === undefined) {
+      if (pages > freedAtOncePagesMax) await this.#native.whenFreed()
+      if (this.#pageFile !== undefined) await this.#native.whenPagesWritten()
+    }
     this.#native.stop()
   }
 }
 
-/** native/page_file.h. What it does not take stays in memory; a statement that it cannot give a page fails with an I/O error. */
-export class PageFile {
-  readonly #native: NativeEngine
-
-  /** Made by `Engine.openPageFile`. */
-  constructor(native: NativeEngine) {
-    this.#native = native
-  }
-
-  /** It takes no pages after a failure, nor after it has found no room, until `findRoom` has. */
-  get state(): { readonly failure: string | undefined; readonly lacksRoom: boolean } {
-    const state = this.#native.pageFileState()
-    return { failure: typeof state === 'string' ? state : undefined, lacksRoom: state === true }
-  }
-
-  findRoom(): boolean {
-    return this.#native.findPageRoom()
-  }
-
-  pause(isPaused: boolean): void {
-    this.#native.pausePageFile(isPaused)
-  }
-
-  /** Pages in memory beyond the limit. */
-  get excessBytes(): number {
-    return this.#native.excessBytes()
-  }
-}
-
-/** Of all databases: what one writes to the page file is not the work of others, of which the next would take its share. */
-interface Paging {
-  endedAtMs: number
-}
-
 /** What all databases of an engine have in common. */
 interface OfEngine {
-  readonly paging: Paging
+  readonly pageFile: PageFile | undefined
   readonly slab: CommandSlab
   readonly reclaimer: Reclaimer
   readonly cacheBudget: CacheBudget
@@ -328,6 +296,8 @@ export class Database {
   readonly name: string
   /** It was made for a snapshot, or a large entry, that has not brought all of it yet: what it holds is no state that it ever had. */
   isArriving = false
+  /** That of all databases. Undefined: all pages are in memory. */
+  readonly pageFile: PageFile | undefined
   readonly #native: NativeDatabase
   readonly #connections = new Set<Connection>()
   readonly #slab: CommandSlab
@@ -335,7 +305,6 @@ export class Database {
   readonly #cacheBudget: CacheBudget
   readonly #pageOutFramesMin: number
   #isFreeing = false
-  readonly #paging: Paging
   /** The last checkpoint has left pages that were due for the page file, and the next one follows in the next turn. */
   #isAmidPaging = false
   /** The most that it has had since the WAL was empty, all of which are in memory until it is again. */
@@ -351,12 +320,12 @@ export class Database {
     name: string,
     native: NativeDatabase,
     readonly isOpenable: boolean,
-    { slab, reclaimer, cacheBudget, pageOutFramesMin, paging }: OfEngine,
+    { slab, reclaimer, cacheBudget, pageOutFramesMin, pageFile }: OfEngine,
   ) {
     this.name = name
     this.#cacheBudget = cacheBudget
     this.#slab = slab
-    this.#paging = paging
+    this.pageFile = pageFile
     this.#reclaimer = reclaimer
     this.#pageOutFramesMin = pageOutFramesMin
     this.#native = native
@@ -575,9 +544,9 @@ export class Database {
     return this.#native.pagesOnDisk()
   }
 
-  /** After a checkpoint: it has not taken all pages to the page file that are due. More should wait, or the WAL never begins again. */
+  /** After a checkpoint: it has not given the page file all pages that are due. More should wait, or the WAL never begins again. */
   get outrunsPageFile(): boolean {
-    return this.#pageOutFramesMin < Infinity && this.#native.framesToPageOut() > 0
+    return this.pageFile !== undefined && this.#native.framesToPageOut() > 0
   }
 
   /**
@@ -585,7 +554,8 @@ export class Database {
    * frames at most that the loop does not notice. 'done': the WAL is empty. 'more': call again.
    */
   checkpoint(): CheckpointProgress {
-    const progress = this.#pageOutFramesMin < Infinity ? this.#partsWithPageFile() : this.#checkpointPart()
+    const progress = nativeProgress[this.#native.checkpoint(checkpointPartFrames)]!
+    this.#isAmidPaging = this.outrunsPageFile && !this.#isHalfApplied
     if (progress !== 'done') {
       if (this.#isAmidPaging) this.#checkpointIfDue(progress)
       return progress
@@ -593,22 +563,6 @@ export class Database {
     this.#pagesKept = this.#native.pages()
     this.#startFreeing()
     return progress
-  }
-
-  #checkpointPart(): CheckpointProgress {
-    return nativeProgress[this.#native.checkpoint(checkpointPartFrames)]!
-  }
-
-  /** Each writes a megabyte. Writers wait for that: where others make the turns of the loop long, it takes its share of them. */
-  #partsWithPageFile(): CheckpointProgress {
-    const nowMs = performance.now()
-    const endMs = this.#isAmidPaging ? nowMs + (nowMs - this.#paging.endedAtMs) * pagingShare : nowMs
-    for (let parts = 1; ; parts++) {
-      const progress = this.#checkpointPart()
-      this.#isAmidPaging = this.outrunsPageFile && !this.#isHalfApplied
-      this.#paging.endedAtMs = performance.now()
-      if (!this.#isAmidPaging || this.#paging.endedAtMs >= endMs || parts === pagingPartsMax) return progress
-    }
   }
 
   /**

@@ -46,6 +46,7 @@ export class Checkpointer {
   #framesEstimate: number
   #checkpointAt: number
   #drainsForCheckpoint = false
+  #awaitedBacklog: Promise<void> | undefined
 
   constructor(lane: LaneOfWriters, limits: CheckpointLimits) {
     this.#lane = lane
@@ -68,6 +69,8 @@ export class Checkpointer {
    */
   admitsWriter(): boolean {
     if (this.#framesEstimate < this.#checkpointAt) return true
+    // Before the WAL is looked at: a checkpoint of the database's own may have emptied it into that queue.
+    if (this.#waitsForPageFile()) return false
     const frames = this.#lane.database.walFrames
     this.#framesEstimate = frames
     // The WAL of a database that has shrunk begins again without us.
@@ -135,6 +138,13 @@ export class Checkpointer {
     }
     // Only a slow commit is in the way. Writers wait for it, or the next readers would be ended in vain, too.
     if (progress === 'speculative') this.#checkpointAt = Math.min(this.#checkpointAt, this.#framesEstimate)
+  }
+
+  #waitsForPageFile(): boolean {
+    const backlog = this.#lane.database.pageFile?.backlog()
+    if (backlog !== this.#awaitedBacklog) void backlog?.then(() => this.#lane.advanceLater()) // never rejects
+    this.#awaitedBacklog = backlog
+    return backlog !== undefined
   }
 
   #onLogEmpty(): void {

@@ -5,7 +5,8 @@
 import { tmpdir } from 'node:os'
 import type { SqlValue } from '../codec/tuple.js'
 import type { Connection } from '../engine/connection.js'
-import { type Database, Engine, type PageFile } from '../engine/database.js'
+import { type Database, Engine } from '../engine/database.js'
+import type { PageFile } from '../engine/page-file.js'
 import { DqliteError, messageOf } from '../errors.js'
 import { checkDirectory, nodeLimits } from '../options.js'
 import type { EntryId, Index, Server, ServerId, Term } from '../raft/types.js'
@@ -107,7 +108,7 @@ async function rebuild(content: DirectoryContent): Promise<Rebuilt> {
   try {
     const file = temporaryPageFile(engine)
     // Also behind another error: that, or what is said of the tables, would blame the directory.
-    return await replay(engine, content).finally(() => checkPageFile(file))
+    return await replay(engine, content, file).finally(() => checkPageFile(file))
   } finally {
     await engine.close()
   }
@@ -132,16 +133,24 @@ function checkPageFile(file: PageFile | undefined): void {
   )
 }
 
-async function replay(engine: Engine, content: DirectoryContent): Promise<Rebuilt> {
+/** As fast as the pages that they bring are written. */
+async function* paced<Piece>(pieces: AsyncIterable<Piece>, file: PageFile | undefined): AsyncGenerator<Piece> {
+  for await (const piece of pieces) {
+    await file?.backlog()
+    yield piece
+  }
+}
+
+async function replay(engine: Engine, content: DirectoryContent, file: PageFile | undefined): Promise<Rebuilt> {
   const stateMachine = new StateMachine(engine, nodeLimits())
   const remarks: string[] = []
   const remark = (text: string): void => void remarks.push(text)
   stateMachine.onConfusedNames = { madeByC: remark, madeByOurs: remark }
   const snapshot = content.snapshot()
-  if (snapshot !== undefined) await stateMachine.restore(snapshot)
+  if (snapshot !== undefined) await stateMachine.restore(paced(snapshot, file))
   let applied = 0
   try {
-    for await (const entry of content.entries()) {
+    for await (const entry of paced(content.entries(), file)) {
       // `apply` makes one part of a checkpoint, and what that does not reach stays in memory.
       if (stateMachine.isLarge(entry)) await stateMachine.applyInParts(entry)
       else stateMachine.apply(entry)

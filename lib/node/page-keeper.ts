@@ -3,7 +3,7 @@
  * any other; pages stay in memory meanwhile, but only so many. Its failure is that of the disk. Does not know which pages are
  * there, nor Raft.
  */
-import type { PageFile } from '../engine/database.js'
+import type { PageFile } from '../engine/page-file.js'
 import { DqliteError } from '../errors.js'
 import type { OpenedDirectory } from '../storage/open.js'
 
@@ -39,22 +39,26 @@ export class PageKeeper {
 
   /** No more pages may come until `whenRoom`. */
   get isOverflowing(): boolean {
+    return this.#file.backlog() !== undefined || this.#isOutOfRoom
+  }
+
+  get #isOutOfRoom(): boolean {
     return (this.#room.isFull || this.#file.state.lacksRoom) && this.#file.excessBytes > excessBytesMax
   }
 
-  /** Or the directory is closed. Rejects with the file's failure. */
+  /** Or the directory is closed. Rejects with the file's failure. Ask again. */
   async whenRoom(): Promise<void> {
     this.#check()
-    await this.#room.whenNotFull()
+    await (this.#isOutOfRoom ? this.#room.whenNotFull() : this.#file.backlog())
     this.#check()
   }
 
-  /** The content of a snapshot, as fast as its pages find room. A start does not wait for that: it is refused. */
+  /** The content of a snapshot, as fast as its pages are written. A start does not wait for room: it is refused. */
   async *paced(content: AsyncIterable<Uint8Array>, { waits }: { waits: boolean }): AsyncGenerator<Uint8Array> {
     for await (const piece of content) {
       this.#check()
       while (this.isOverflowing) {
-        if (!waits || this.#room.isClosed) throw this.#noRoom()
+        if (this.#isOutOfRoom && (!waits || this.#room.isClosed)) throw this.#noRoom()
         await this.whenRoom()
       }
       yield piece

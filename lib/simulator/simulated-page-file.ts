@@ -4,7 +4,8 @@
  * so much that a few are too many. Does not know what the node makes of that.
  */
 import { tmpdir } from 'node:os'
-import { Engine, pageBytes, type PageFile } from '../engine/database.js'
+import { Engine, pageBytes } from '../engine/database.js'
+import type { PageFile } from '../engine/page-file.js'
 import { DqliteError } from '../errors.js'
 import type { KeptFile } from '../node/page-keeper.js'
 import type { FaultyDisk } from './faulty-disk.js'
@@ -82,6 +83,11 @@ export class SimulatedPageFile implements KeptFile {
     const { engine, pageWeight } = this.#options
     const pages = engine.databases().reduce((sum, { livePages, pagesOnDisk }) => sum + livePages - pagesOnDisk, 0)
     return pages * pageBytes * pageWeight
+  }
+
+  /** Under a virtual clock pages are written at once. */
+  backlog(): undefined {
+    return undefined
   }
 
   /** Gives the descriptor back, which a node that has crashed does not. */

@@ -1,12 +1,14 @@
 /** Databases with their pages on disk: whole nodes, and what waits while there is no room. The file itself: native/test_page_file.cc. */
 import test from 'ava'
-import { statSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { Readable } from 'node:stream'
 import { mock } from 'node:test'
 import { freePorts } from '../../lib/cli/node-process.js'
 import type { Client } from '../../lib/client/client.js'
 import type { Transaction } from '../../lib/client/transaction.js'
 import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine, pageBytes } from '../../lib/engine/database.js'
+import type { PageFile } from '../../lib/engine/page-file.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { Applier } from '../../lib/node/applier.js'
 import { Node } from '../../lib/node/node.js'
@@ -54,8 +56,8 @@ test('members with pages on disk have the bytes of one in memory: by entries, by
   const dumps = await Promise.all(addresses.map((address) => client.dump('app', { address })))
   for (const i of [0, 2]) {
     t.is(Buffer.compare(dumps[i]!.main, dumps[1]!.main), 0)
-    const { bytes, diskBytes = 0 } = nodes[i]!.metrics().databases[0]!
-    t.true(bytes < 1e6 && diskBytes > 3e6, `${bytes} bytes in memory, ${diskBytes} on disk`)
+    const sizes = () => nodes[i]!.metrics().databases[0]!
+    await until(() => sizes().bytes < 1e6 && sizes().diskBytes! > 3e6)
     t.like(statSync(pageFileOf(dirs[i]!)!), { nlink: 0, mode: 0o100600 })
   }
   t.is(pageFileOf(dirs[1]!), undefined)
@@ -86,37 +88,79 @@ test('the writer behind a large transaction waits until that has left memory, an
   await writer.exec('CREATE TABLE t (b); INSERT INTO t VALUES (zeroblob(64e6))')
   await writer.exec('INSERT INTO t VALUES (2)')
   const { livePages, pagesOnDisk, walFrames } = server.engine.find('test')!
-  t.true(livePages - pagesOnDisk < 10, `${pagesOnDisk} of ${livePages}`)
+  // What may be queued, and the last part of the checkpoint.
+  t.true((livePages - pagesOnDisk) * pageBytes < 13e6, `${pagesOnDisk} of ${livePages}`)
   t.true(walFrames < 10)
 })
 
-// Serial: the clock is its own.
-test.serial(
-  'a checkpoint writes a megabyte to the page file, and more where others make the turns of the loop long',
-  async (t) => {
-    const engine = Engine.create()
-    t.teardown(() => engine.close())
-    engine.openPageFile(temporaryDirectory(t), 0)
-    const [one, other] = [engine.database('one'), engine.database('other')]
-    const sql = Buffer.from('CREATE TABLE t AS SELECT zeroblob(30e6)')
-    for (const database of [one, other]) await database.connect().prepare(sql).statement!.executeOnWorker()
-    for (const database of [one, other]) {
-      database.takeCaptured()
-      database.publish()
-    }
-    let nowMs = 0
-    const clock = mock.method(performance, 'now', () => nowMs++)
-    const partsAfter = (othersMs: number, database = one): number => {
-      nowMs += othersMs
-      const before = database.pagesOnDisk
-      database.checkpoint()
-      return Math.round((database.pagesOnDisk - before) / 256)
-    }
-    const parts = [partsAfter(1000, other), ...[1000, 0, 19, 1000].map((ms) => partsAfter(ms)), partsAfter(0, other)]
-    clock.mock.restore()
-    t.deepEqual(parts, [1, 1, 1, 5, 16, 1])
-  },
-)
+const countsOfThread = '/proc/thread-self/io'
+const writtenByThisThread = (): number => Number(/wchar: (\d+)/.exec(readFileSync(countsOfThread, 'utf8'))![1])
+
+// Serial: the others write, too.
+;(existsSync(countsOfThread) ? test.serial : test.skip)('the loop writes no page: its disk may hang', async (t) => {
+  const engine = Engine.create()
+  t.teardown(() => engine.close())
+  engine.openPageFile(temporaryDirectory(t), 0)
+  const database = engine.database('large')
+  await database.connect().prepare(Buffer.from('CREATE TABLE t AS SELECT zeroblob(30e6)')).statement!.executeOnWorker()
+  const before = writtenByThisThread()
+  database.takeCaptured()
+  database.publish()
+  await until(() => database.livePages - database.pagesOnDisk === 1)
+  t.true(writtenByThisThread() - before < 1e6)
+})
+
+/** As if its disk hung with much in the queue, until `goOn`. */
+function holdUp(file: PageFile) {
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const { mock: backlog } = mock.method(file, 'backlog', () => promise)
+  const goOn = (): void => {
+    backlog.restore()
+    resolve()
+  }
+  return { timesAsked: () => backlog.callCount(), goOn }
+}
+
+test('writers wait for a page file that is behind, also if the WAL is empty; readers do not', async (t) => {
+  const server = await startServer()
+  t.teardown(() => server.close())
+  const disk = holdUp(server.engine.openPageFile(temporaryDirectory(t), 0))
+  const [writer, reader] = [await WireClient.open(server), await WireClient.open(server)]
+  await writer.exec('CREATE TABLE t AS SELECT zeroblob(5e6) AS b')
+  const database = server.engine.find('test')!
+  await until(() => database.walFrames === 0)
+  const written = writer.exec('INSERT INTO t VALUES (2)')
+  await until(() => disk.timesAsked() > 0)
+  await reader.query('SELECT count(*) FROM t')
+  t.is(database.walFrames, 0)
+  disk.goOn()
+  await written
+  t.not(database.walFrames, 0)
+})
+
+test('entries and snapshots wait for a page file that is behind, and so does a start', async (t) => {
+  const dir = temporaryDirectory(t)
+  const engine = Engine.create()
+  t.teardown(() => engine.close())
+  const room = new Room({ disk: new NodeDisk(), dir, reserveBytes: 0, retryMs: 1, onWarning: () => undefined })
+  t.teardown(() => room.close())
+  const file = engine.openPageFile(dir, 0)
+  const pages = new PageKeeper(file, { room, dir })
+  const disk = holdUp(file)
+  const ended: string[] = []
+  const all = [
+    pages.whenRoom().then(() => ended.push('entry')),
+    ...[true, false].map(async (waits) => {
+      await pages.paced(Readable.from([Buffer.alloc(1)]), { waits }).next()
+      ended.push('piece')
+    }),
+  ]
+  await settled()
+  t.deepEqual([pages.isOverflowing, ended], [true, []])
+  disk.goOn()
+  await Promise.all(all)
+  t.false(pages.isOverflowing)
+})
 
 test('a page that comes back changed reaches nobody: the node fails, and a restart has everything', async (t) => {
   const [port] = await freePorts(1)
@@ -127,6 +171,7 @@ test('a page that comes back changed reaches nobody: the node fails, and a resta
   t.teardown(() => node.close())
   const client = clientOf(t, [node])
   await fill(client)
+  await until(() => node.metrics().databases[0]!.bytes < 1e6)
   writeFileSync(pageFileOf(dir)!, Buffer.alloc(1e6), { flag: 'r+' })
   await t.throwsAsync(client.query('SELECT sum(length(b)) FROM t'), { message: /disk I\/O error/ })
   await t.throwsAsync(client.dump('app', { address: node.address }))
@@ -192,6 +237,6 @@ test('on a full disk only so many pages stay in memory: then entries and snapsho
   hasRoom = true
   await restoring
   await until(() => applied.length === 2)
-  t.is(engine.database('app').pagesOnDisk, 1)
+  await until(() => engine.database('app').pagesOnDisk === 1)
   restore.abort()
 })
