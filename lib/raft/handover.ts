@@ -150,16 +150,19 @@ function isBetterHeir(core: Core, one: Progress, other: Progress): boolean {
   if (one.isReached !== other.isReached) return one.isReached
   if (one.hasStalledDisk !== other.hasStalledDisk) return other.hasStalledDisk
   if (one.hasGoodDisk !== other.hasGoodDisk) return one.hasGoodDisk
-  if (one.isBusy !== other.isBusy && lacksLittle(core, one.isBusy ? other : one)) return other.isBusy
+  if (one.isBusy !== other.isBusy && isAtHand(core, one.isBusy ? other : one)) return other.isBusy
   if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex
   if (one.confirmedQuestion !== other.confirmedQuestion) return one.confirmedQuestion > other.confirmedQuestion
   return one.isActive && !other.isActive
 }
 
-/** It answers, and what it has not confirmed fits into one message. */
-function lacksLittle({ log, options }: Core, { isHeard, matchIndex }: Progress): boolean {
+/** It has answered the last heartbeat, and lacks little; nothing, if we have given up our vote, and will send no more. */
+function isAtHand(core: Core, { answeredAtTick, mayBeGone, matchIndex }: Progress): boolean {
+  const { log, options } = core
+  if (mayBeGone || core.ticksSinceStart - answeredAtTick > options.heartbeatTicks + 1) return false
   const lacking = log.lastIndex - matchIndex
-  return isHeard && log.countWithin(log.lastIndex, lacking, options.appendBytesMax) === lacking
+  const littleBytes = leadershipOf(core).hasVote ? options.committedBytesMax : 0
+  return log.countWithin(log.lastIndex, lacking, littleBytes) === lacking
 }
 
 /**

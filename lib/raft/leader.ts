@@ -484,6 +484,7 @@ export function handleAppendEntriesResult(core: Core, from: Peer, message: Appen
   const progress = leadership?.others.get(from.id)
   if (leadership === undefined || progress === undefined || message.term < core.term) return
   progress.isActive = true
+  progress.answeredAtTick = core.ticksSinceStart
   progress.mayBeGone = false
   progress.unansweredProbes = 0
   if (leadership.promotion?.id === from.id) {

@@ -41,6 +41,8 @@ export class Progress {
   isActive = false
   /** The same in the period before; who has had no time to answer yet is not taken for silent. */
   wasActive = true
+  /** Of its last answer, by `ticksSinceStart`. */
+  answeredAtTick = -Infinity
   /** Since its last answer a message to it was lost, or it was found that nobody listens at its address. */
   mayBeGone = false
   /** Probes sent since its last answer: beyond the first they carry no entries. */

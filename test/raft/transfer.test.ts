@@ -403,7 +403,7 @@ test('if the target is gone another one is asked, unless it was named or none is
 
 test('a voter that is busy is the heir only if the other one lacks much', (t) => {
   const heirWhenOtherLacks = (lackingBytes: number): unknown => {
-    const raft = leader({ appendBytesMax: 100 })
+    const raft = leader({ committedBytesMax: 100 })
     propose(raft, bytes(lackingBytes))
     settle(raft)
     receive(raft, 2n, appended(2, 3, 1 + featureBusy))
@@ -413,6 +413,22 @@ test('a voter that is busy is the heir only if the other one lacks much', (t) =>
     return askedOf(raft)[0]?.[0]
   }
   t.deepEqual([96, 104].map(heirWhenOtherLacks), [3n, 2n])
+})
+
+test('a voter that is busy is the heir if the other one has missed a heartbeat', (t) => {
+  const raft = leader()
+  tick(raft, testOptions.heartbeatTicks + 2)
+  receive(raft, 2n, appended(2, 2, 1 + featureBusy))
+  transfer(raft)
+  t.is(askedOf(raft)[0]?.[0], 2n)
+})
+
+test('a leader that has removed itself asks a voter that is busy, if only such have everything', (t) => {
+  const raft = leader({ configuration: members('1', '2', '3', '4') })
+  raft.step({ type: 'change', request: 1, change: { type: 'remove', id: 1n } })
+  settle(raft)
+  for (const id of [2n, 3n]) receive(raft, id, appended(2, 3, 1 + featureBusy))
+  t.is(askedOf(raft)[0]?.[0], 2n)
 })
 
 test('a follower that has much to apply says that it is busy', (t) => {
