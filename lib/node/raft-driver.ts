@@ -637,6 +637,7 @@ export class RaftDriver implements Replicator {
       this.#loseLeadership()
       if (this.#dying !== undefined) return this.#fail(this.#dying)
     }
+    this.#sender?.onRole(state, term)
     const begins = this.#leading === undefined && state === 'leader'
     if (begins) this.#leading = { term, shownIndex: this.#raft.lastIndex }
     if (this.#leading !== undefined) this.#disk.whileLeading(this.#raft)

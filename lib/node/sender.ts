@@ -8,7 +8,16 @@ import { strict as assert } from 'node:assert'
 import { payloadBytesMax } from '../codec/peer-protocol.js'
 import { DqliteError } from '../errors.js'
 import type { Transport, WhoseBacklogs } from '../network/transport.js'
-import type { AppendEntries, Entry, Envelope, Index, InstallSnapshot, ServerId, Term } from '../raft/types.js'
+import type {
+  AppendEntries,
+  Entry,
+  Envelope,
+  Index,
+  InstallSnapshot,
+  RaftState,
+  ServerId,
+  Term,
+} from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
 
 export interface SenderOptions {
@@ -53,6 +62,8 @@ export class Sender {
   readonly #unread = new Map<ServerId, string>()
   /** The last one that this member has led, and leads no more. */
   #endedTerm: Term = 0
+  /** What that term had for C members is still on its way. */
+  #hasSparedBacklogs = false
   #isClosed = false
 
   constructor(options: SenderOptions) {
@@ -80,7 +91,15 @@ export class Sender {
   /** This member leads that term no more: what it had for its followers does not leave, also if it is still being read. */
   dropBacklogs(term: Term, whose: WhoseBacklogs): void {
     this.#endedTerm = term
+    this.#hasSparedBacklogs = whose !== 'all'
     this.#options.transport.dropBacklogs(whose)
+  }
+
+  /** Often. In the term of another, what was spared is of no use, and our votes and answers would wait behind it. */
+  onRole(state: RaftState, term: Term): void {
+    if (!this.#hasSparedBacklogs || term === this.#endedTerm) return
+    if (state === 'leader') this.#hasSparedBacklogs = false
+    else if (state === 'follower') this.dropBacklogs(this.#endedTerm, 'all')
   }
 
   /** Waits for what is being read. Snapshots that are on their way end here. */

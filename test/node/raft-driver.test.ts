@@ -2,7 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { DqliteError } from '../../lib/errors.js'
 import type { RaftDriver } from '../../lib/node/raft-driver.js'
-import type { Envelope } from '../../lib/raft/types.js'
+import type { Envelope, RaftState } from '../../lib/raft/types.js'
 import { driven, fate, settled, snapshotAt, tickMs } from '../support/driven.js'
 import { commandEntry } from '../support/entries.js'
 import { isKept } from '../support/garbage.js'
@@ -212,6 +212,27 @@ function failToApply({ stateMachine, hand }: Driven): void {
   }
   hand({ committed: [commandEntry(1)] }, { messages: to('too late') })
 }
+
+test.serial(
+  'what was spared for C members is given up in the term of another, and not in one of our own',
+  async (t) => {
+    const { become, did } = driven(t)
+    const droppedAfter = async (state: RaftState, term: number): Promise<string[]> => {
+      become({ state, term })
+      return (await did()).filter((step) => step.startsWith('drop backlogs'))
+    }
+    for (const [state, term, dropped] of [
+      ['leader', 5, []],
+      ['follower', 5, ['drop backlogs of all but C']],
+      ['candidate', 6, []],
+      ['leader', 6, []],
+      ['follower', 6, ['drop backlogs of all but C']],
+      ['follower', 7, ['drop backlogs']],
+      ['follower', 8, []],
+    ] as const)
+      t.deepEqual(await droppedAfter(state, term), dropped, `${state} in term ${term}`)
+  },
+)
 
 const ends: Record<string, (node: Driven) => unknown> = {
   'hears of a later term': ({ become }) => become({ state: 'follower', term: 99 }),
