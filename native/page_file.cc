@@ -176,6 +176,7 @@ void PageFile::Close() {
   if (descriptor_ >= 0) close(descriptor_);
   descriptor_ = -1;
   writer_ = nullptr;
+  stranded_.merge(queued_);
 }
 
 std::unique_ptr<PageStore> PageFile::MakeStore() { return std::make_unique<Store>(shared_from_this()); }

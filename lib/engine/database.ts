@@ -603,6 +603,9 @@ export class Database {
   }
 
   readonly #onCheckpointDue = (): void => {
+    // The writers of all databases wait for what is queued.
+    const backlog = this.pageFile?.backlog()
+    if (backlog !== undefined) return void backlog.then(() => setImmediate(this.#onCheckpointDue))
     this.#isCheckpointDue = false
     this.#checkpointIfDue(this.checkpoint())
   }

@@ -68,9 +68,8 @@ export class Checkpointer {
    * come faster than they go.
    */
   admitsWriter(): boolean {
-    if (this.#framesEstimate < this.#checkpointAt) return true
-    // Before the WAL is looked at: a checkpoint of the database's own may have emptied it into that queue.
     if (this.#waitsForPageFile()) return false
+    if (this.#framesEstimate < this.#checkpointAt) return true
     const frames = this.#lane.database.walFrames
     this.#framesEstimate = frames
     // The WAL of a database that has shrunk begins again without us.
@@ -140,9 +139,10 @@ export class Checkpointer {
     if (progress === 'speculative') this.#checkpointAt = Math.min(this.#checkpointAt, this.#framesEstimate)
   }
 
+  /** Whatever the WAL has: it may have been emptied into that queue. Writers go on at once, before checkpoints fill it again. */
   #waitsForPageFile(): boolean {
     const backlog = this.#lane.database.pageFile?.backlog()
-    if (backlog !== this.#awaitedBacklog) void backlog?.then(() => this.#lane.advanceLater()) // never rejects
+    if (backlog !== this.#awaitedBacklog) void backlog?.then(() => this.#lane.advance()) // never rejects
     this.#awaitedBacklog = backlog
     return backlog !== undefined
   }

@@ -7,7 +7,7 @@ import { freePorts } from '../../lib/cli/node-process.js'
 import type { Client } from '../../lib/client/client.js'
 import type { Transaction } from '../../lib/client/transaction.js'
 import { entryFromParts, entryTypeCode } from '../../lib/codec/log-entry.js'
-import { Engine, pageBytes } from '../../lib/engine/database.js'
+import { type Database, Engine, pageBytes } from '../../lib/engine/database.js'
 import type { PageFile } from '../../lib/engine/page-file.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { Applier } from '../../lib/node/applier.js'
@@ -93,6 +93,14 @@ test('the writer behind a large transaction waits until that has left memory, an
   t.true(walFrames < 10)
 })
 
+/** Yet to be published. */
+async function withLargeTransaction(engine: Engine): Promise<Database> {
+  const database = engine.database('large')
+  await database.connect().prepare(Buffer.from('CREATE TABLE t AS SELECT zeroblob(30e6)')).statement!.executeOnWorker()
+  database.takeCaptured()
+  return database
+}
+
 const countsOfThread = '/proc/thread-self/io'
 const writtenByThisThread = (): number => Number(/wchar: (\d+)/.exec(readFileSync(countsOfThread, 'utf8'))![1])
 
@@ -101,10 +109,8 @@ const writtenByThisThread = (): number => Number(/wchar: (\d+)/.exec(readFileSyn
   const engine = Engine.create()
   t.teardown(() => engine.close())
   engine.openPageFile(temporaryDirectory(t), 0)
-  const database = engine.database('large')
-  await database.connect().prepare(Buffer.from('CREATE TABLE t AS SELECT zeroblob(30e6)')).statement!.executeOnWorker()
+  const database = await withLargeTransaction(engine)
   const before = writtenByThisThread()
-  database.takeCaptured()
   database.publish()
   await until(() => database.livePages - database.pagesOnDisk === 1)
   t.true(writtenByThisThread() - before < 1e6)
@@ -121,21 +127,35 @@ function holdUp(file: PageFile) {
   return { timesAsked: () => backlog.callCount(), goOn }
 }
 
-test('writers wait for a page file that is behind, also if the WAL is empty; readers do not', async (t) => {
+test('writers wait for a page file that is behind, however little their WAL has; readers do not', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
-  const disk = holdUp(server.engine.openPageFile(temporaryDirectory(t), 0))
+  const file = server.engine.openPageFile(temporaryDirectory(t), 0)
   const [writer, reader] = [await WireClient.open(server), await WireClient.open(server)]
-  await writer.exec('CREATE TABLE t AS SELECT zeroblob(5e6) AS b')
+  await writer.exec('CREATE TABLE t (b)')
   const database = server.engine.find('test')!
-  await until(() => database.walFrames === 0)
+  const before = database.walFrames
+  const disk = holdUp(file)
   const written = writer.exec('INSERT INTO t VALUES (2)')
   await until(() => disk.timesAsked() > 0)
   await reader.query('SELECT count(*) FROM t')
-  t.is(database.walFrames, 0)
+  t.is(database.walFrames, before)
   disk.goOn()
   await written
-  t.not(database.walFrames, 0)
+  t.not(database.walFrames, before)
+})
+
+test('a large transaction is not queued for a page file that is behind: all writers would wait for all of it', async (t) => {
+  const engine = Engine.create()
+  t.teardown(() => engine.close())
+  const disk = holdUp(engine.openPageFile(temporaryDirectory(t), 0))
+  const database = await withLargeTransaction(engine)
+  database.publish()
+  await until(() => disk.timesAsked() > 0)
+  await settled()
+  t.is(database.pagesOnDisk, 0)
+  disk.goOn()
+  await until(() => database.livePages - database.pagesOnDisk === 1)
 })
 
 test('entries and snapshots wait for a page file that is behind, and so does a start', async (t) => {
