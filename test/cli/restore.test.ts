@@ -15,6 +15,7 @@ import { planOf } from '../../lib/cli/restore-plan.js'
 import { functionsQuery, type MembersFunctions, SqliteFile } from '../../lib/cli/sqlite-file.js'
 import { mergeWal } from '../../lib/cli/wal-merge.js'
 import { connect, type Client } from '../../lib/client/client.js'
+import { encodeRequest, metricsFormat } from '../../lib/codec/client-protocol.js'
 import type { SqlValue } from '../../lib/codec/tuple.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
@@ -652,6 +653,7 @@ test('a restore says whether it took place, also if nobody has answered its COMM
   t.regex(lost.stderr, /; nothing was restored: run it again\n$/)
 
   for (const [request, signal, status, word] of [
+    [Buffer.from(encodeRequest({ type: 'cluster', format: metricsFormat })), 'SIGINT', 130, 'Ctrl-C'],
     ['INSERT', 'SIGINT', 130, 'Ctrl-C'],
     ['CREATE INDEX', 'SIGTERM', 143, 'SIGTERM'],
   ] as const) {

@@ -3,7 +3,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
@@ -160,7 +160,10 @@ test('a benchmark waits for its members, and writes what it has when it is inter
   running.child.kill('SIGINT')
   t.deepEqual((await ended).slice(0, 2), [0, null])
   t.regex(running.output(), /^exec: \d+ done, \d+ failed/)
-  t.regex(readdirSync(path.join(dir, second, 'results')).join(), /^0-exec-\d+$/)
+  const results = path.join(dir, second, 'results')
+  const written = readdirSync(results).join()
+  t.regex(written, /^0-exec-\d+$/)
+  t.is(statSync(path.join(results, written)).mode & 0o777, 0o600)
   const gone = once(member.child, 'close')
   member.child.kill('SIGTERM')
   t.deepEqual((await gone).slice(0, 2), [0, null])
