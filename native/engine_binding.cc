@@ -196,7 +196,11 @@ napi_value EnginePageFileState(const Call& call) {
   const std::string failure = PageFileOf(call).failure();
   return failure.empty() ? call.FromBool(PageFileOf(call).lacks_room()) : call.FromText(failure);
 }
-napi_value EngineFindPageRoom(const Call& call) { return call.FromBool(PageFileOf(call).FindRoom()); }
+// findPageRoom() → promise; pageFileState tells what came of it
+napi_value EngineFindPageRoom(const Call& call) {
+  const auto find = [file = PageFileOf(call).shared_from_this()] { file->FindRoom(); };
+  return call.Self<EngineObject>()->core->RunOnWorker({nullptr, find, [] { return 0; }}, EngineCore::Kind::kPaging);
+}
 napi_value EngineExcessBytes(const Call& call) { return call.FromNumber(static_cast<double>(PageFileOf(call).ExcessBytes())); }
 napi_value EngineQueuedPageBytes(const Call& call) { return call.FromNumber(static_cast<double>(PageFileOf(call).QueuedBytes())); }
 napi_value EngineWhenPagesWritten(const Call& call) { return call.Self<EngineObject>()->core->WhenPagesWritten(); }

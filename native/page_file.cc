@@ -176,7 +176,6 @@ void PageFile::Close() {
   if (descriptor_ >= 0) close(descriptor_);
   descriptor_ = -1;
   writer_ = nullptr;
-  stranded_.merge(queued_);
 }
 
 std::unique_ptr<PageStore> PageFile::MakeStore() { return std::make_unique<Store>(shared_from_this()); }
@@ -209,7 +208,9 @@ bool PageFile::WantsImages() const {
 // By taking it, behind the last chunk: what the system tells of free blocks knows no quota.
 bool PageFile::FindRoom() {
   if (!lacks_room_) return true;
-  const off_t end = OffsetOf(uint64_t{chunks_} * kChunkPages);  // only the loop adds any
+  std::unique_lock lock(mutex_);
+  const off_t end = OffsetOf(uint64_t{chunks_} * kChunkPages);  // nothing is written meanwhile
+  lock.unlock();
   // Any other refusal is that of a file system which cannot tell, or one that the next write meets, too.
   const bool has_room = fallocate(descriptor_, 0, end, kRoomBytesMin) == 0 || !IsNoRoom(errno);
   if (ftruncate(descriptor_, end) != 0 && !IsNoRoom(errno)) Fail("cannot shorten it: " + TextOf(errno));

@@ -45,7 +45,7 @@ class PageFile : public std::enable_shared_from_this<PageFile> {
   // Nothing is written while it is paused, lacks room or has failed: images stay in memory.
   void set_paused(bool is_paused) { is_paused_ = is_paused; }
   bool lacks_room() const { return lacks_room_; }  // a write found none; until FindRoom
-  bool FindRoom();
+  bool FindRoom();  // as a job of the writer, if there is one
   std::string failure() const;   // the first; empty: none
   uint64_t ExcessBytes() const;  // in memory, beyond the limit
   uint64_t QueuedBytes() const;  // in memory, for the writer; who brings new pages keeps that small

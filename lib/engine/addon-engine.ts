@@ -193,7 +193,7 @@ export interface NativeEngine {
   pausePageFile(isPaused: boolean): void
   /** A text: how it has failed; else whether it lacks room. */
   pageFileState(): string | boolean
-  findPageRoom(): boolean
+  findPageRoom(): Promise<number>
   excessBytes(): number
   queuedPageBytes(): number
   /** Those that are queued now. */

@@ -277,7 +277,7 @@ export class Engine {
     // A virtual clock would run on meanwhile, for as long as chance has it.
     if (this.#clock === undefined) {
       if (pages > freedAtOncePagesMax) await this.#native.whenFreed()
-      if (this.#pageFile !== undefined) await this.#native.whenPagesWritten()
+      await this.#pageFile?.close()
     }
     this.#native.stop()
   }

@@ -10,6 +10,7 @@ const queuedBytesMax = 8 * 1024 * 1024
 export class PageFile {
   readonly #native: NativeEngine
   #backlog: Promise<void> | undefined
+  #isClosed = false
 
   /** Made by `Engine.openPageFile`. */
   constructor(native: NativeEngine) {
@@ -22,8 +23,9 @@ export class PageFile {
     return { failure: typeof state === 'string' ? state : undefined, lacksRoom: state === true }
   }
 
-  findRoom(): boolean {
-    return this.#native.findPageRoom()
+  async findRoom(): Promise<boolean> {
+    if (this.state.lacksRoom && !this.#isClosed) await this.#native.findPageRoom()
+    return !this.state.lacksRoom
   }
 
   pause(isPaused: boolean): void {
@@ -37,7 +39,13 @@ export class PageFile {
 
   /** Undefined: the disk keeps up. Else it resolves when the disk has taken or refused what is queued now: ask again. */
   backlog(): Promise<void> | undefined {
-    if (this.#native.queuedPageBytes() <= queuedBytesMax) return undefined
+    if (this.#isClosed || this.#native.queuedPageBytes() <= queuedBytesMax) return undefined
     return (this.#backlog ??= this.#native.whenPagesWritten().then(() => (this.#backlog = undefined)))
+  }
+
+  /** Before the engine stops, which would wait for the thread on the loop, and never answer who asks it later. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    await this.#native.whenPagesWritten()
   }
 }

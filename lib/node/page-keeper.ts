@@ -10,7 +10,7 @@ import type { OpenedDirectory } from '../storage/open.js'
 /** Stay in memory while the disk is full, beyond the limit; then nothing is applied or restored until there is room. */
 const excessBytesMax = 64 * 1024 * 1024
 
-export type KeptFile = Pick<PageFile, keyof PageFile>
+export type KeptFile = Omit<PageFile, 'close'>
 
 export class PageKeeper {
   readonly #file: KeptFile
@@ -21,7 +21,7 @@ export class PageKeeper {
     this.#file = file
     this.#room = room
     this.#dir = dir
-    room.addPreparer(() => Promise.resolve(file.findRoom()))
+    room.addPreparer(() => file.findRoom())
   }
 
   /** Often, and at once when the disk has become full: its reserve is not for pages. Gives the failure, if there is one. */

@@ -69,9 +69,9 @@ export class SimulatedPageFile implements KeptFile {
     return { failure: this.#real.state.failure, lacksRoom: this.#lacksRoom }
   }
 
-  findRoom(): boolean {
+  findRoom(): Promise<boolean> {
     this.#lacksRoom &&= this.#isDiskFull
-    return !this.#lacksRoom
+    return Promise.resolve(!this.#lacksRoom)
   }
 
   pause(isPaused: boolean): void {

@@ -729,7 +729,7 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'never looks again for room for pages',
     file: 'node/page-keeper.ts',
-    replace: 'room.addPreparer(() => Promise.resolve(file.findRoom()))',
+    replace: 'room.addPreparer(() => file.findRoom())',
     by: '',
     tool: 'paging',
     notices: /liveness/,

@@ -157,7 +157,7 @@ test.serial(
       excessBytes: Infinity,
       pause: () => undefined,
       backlog: () => undefined,
-      findRoom: () => !state.lacksRoom,
+      findRoom: () => Promise.resolve(!state.lacksRoom),
     }
     const { arrive, hand, did, pass, steps, seen } = driven(t, {}, 'lease', new PageKeeper(file, { room, dir }))
     const isAcknowledged = (): boolean => steps.some(({ type }) => type === 'snapshotInstalled')
