@@ -1,6 +1,6 @@
 import test from 'ava'
-import { inTurn } from '../../lib/cli/backup-turn.js'
 import { readdir } from 'node:fs/promises'
+import { inTurn } from '../../lib/cli/backup-turn.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 test('runs in one directory follow each other', async (t) => {

@@ -1,5 +1,5 @@
 /** Databases with their pages on disk: whole nodes, and what waits while there is no room. The file itself: native/test_page_file.cc. */
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import { mock } from 'node:test'
@@ -116,6 +116,15 @@ const writtenByThisThread = (): number => Number(/wchar: (\d+)/.exec(readFileSyn
   t.true(writtenByThisThread() - before < 1e6)
 })
 
+function engineWithRoom(t: ExecutionContext) {
+  const dir = temporaryDirectory(t)
+  const engine = Engine.create()
+  t.teardown(() => engine.close())
+  const room = new Room({ disk: new NodeDisk(), dir, reserveBytes: 0, retryMs: 1, onWarning: () => undefined })
+  t.teardown(() => room.close())
+  return { dir, engine, room }
+}
+
 /** As if its disk hung with much in the queue, until `goOn`. */
 function holdUp(file: PageFile) {
   const { promise, resolve } = Promise.withResolvers<void>()
@@ -159,11 +168,7 @@ test('a large transaction is not queued for a page file that is behind: all writ
 })
 
 test('entries and snapshots wait for a page file that is behind, and so does a start', async (t) => {
-  const dir = temporaryDirectory(t)
-  const engine = Engine.create()
-  t.teardown(() => engine.close())
-  const room = new Room({ disk: new NodeDisk(), dir, reserveBytes: 0, retryMs: 1, onWarning: () => undefined })
-  t.teardown(() => room.close())
+  const { dir, engine, room } = engineWithRoom(t)
   const file = engine.openPageFile(dir, 0)
   const pages = new PageKeeper(file, { room, dir })
   const disk = holdUp(file)
@@ -206,11 +211,7 @@ test('a page that comes back changed reaches nobody: the node fails, and a resta
 })
 
 test('on a full disk only so many pages stay in memory: then entries and snapshots wait, and a start is refused', async (t) => {
-  const dir = temporaryDirectory(t)
-  const engine = Engine.create()
-  t.teardown(() => engine.close())
-  const room = new Room({ disk: new NodeDisk(), dir, reserveBytes: 0, retryMs: 1, onWarning: () => undefined })
-  t.teardown(() => room.close())
+  const { dir, engine, room } = engineWithRoom(t)
   let hasRoom = false
   room.addPreparer(() => Promise.resolve(hasRoom))
   const pages = new PageKeeper(engine.openPageFile(dir, 0), { room, dir })
