@@ -450,11 +450,11 @@ test('a long read is several calls, none of which would pass for one that hangs'
     calls.push([position, part.byteLength / MiB])
     return Promise.resolve(part.byteLength)
   }
-  t.is(await readFully({ read } as DiskFile, new Uint8Array(17 * MiB), 5), 17 * MiB)
+  t.is(await readFully({ read } as DiskFile, new Uint8Array(5 * MiB), 5), 5 * MiB)
   t.deepEqual(calls, [
-    [5, 8],
-    [5 + 8 * MiB, 8],
-    [5 + 16 * MiB, 1],
+    [5, 2],
+    [5 + 2 * MiB, 2],
+    [5 + 4 * MiB, 1],
   ])
 })
 
