@@ -575,7 +575,8 @@ export class Database {
     let isDue = hasRested && (this.walFrames >= checkpointFrames || this.#hasShrunk())
     for (;;) {
       const rests = hasRested && this.#isAtRest
-      if (isDue && rests) isDue = this.checkpoint() === 'more'
+      // Behind a backlog it is left to the next call: the writers of all databases wait for what is queued.
+      if (isDue && rests) isDue = this.pageFile?.backlog() === undefined && this.checkpoint() === 'more'
       else if (!this.#native.trim(trimPartImages, rests ? 0 : freedImagesMax)) return
       await new Promise(setImmediate)
     }

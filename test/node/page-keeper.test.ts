@@ -162,7 +162,10 @@ test('a large transaction is not queued for a page file that is behind: all writ
   database.publish()
   await until(() => disk.timesAsked() > 0)
   await settled()
-  t.is(database.pagesOnDisk, 0)
+  const { walFrames } = database
+  // The second time it has rested.
+  for (let times = 0; times < 2; times++) await database.tidyIfAtRest(1000)
+  t.deepEqual([database.pagesOnDisk, database.walFrames], [0, walFrames])
   disk.goOn()
   await until(() => database.livePages - database.pagesOnDisk === 1)
 })
