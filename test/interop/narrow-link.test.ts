@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { dial } from '../../lib/network/dial.js'
 import { Node } from '../../lib/node/node.js'
+import { rawServer } from '../network/sockets.js'
 import { cMissing, latencyMs, MemberProcess } from '../support/members.js'
 import { clientOf } from '../support/nodes.js'
 import { temporaryDirectory } from '../support/temporary.js'
@@ -19,12 +20,11 @@ async function narrowWayTo(t: ExecutionContext, port: number): Promise<string> {
   async function* slowly(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
     for await (const chunk of chunks) yield await sleep(chunk.length / bytesPerMs, chunk)
   }
-  const relay = net.createServer((socket) => {
+  const relay = await rawServer((socket) => {
     pipeline(socket, slowly, net.connect(port, '127.0.0.1')).catch(() => socket.destroy())
   })
-  await new Promise<void>((resolve) => relay.listen(0, '127.0.0.1', resolve))
-  t.teardown(() => void relay.close())
-  return `127.0.0.1:${(relay.address() as net.AddressInfo).port}`
+  t.teardown(() => relay.close())
+  return relay.address
 }
 
 test('an entry that takes several election timeouts to reach a needed C voter is committed in the end', async (t) => {

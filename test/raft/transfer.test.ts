@@ -401,7 +401,7 @@ test('if the target is gone another one is asked, unless it was named or none is
   }
 })
 
-test('a voter that is busy is the heir only if the other one lacks much', (t) => {
+test('a voter that is busy is the heir if the other one lacks much, not if it lacks little', (t) => {
   const heirWhenOtherLacks = (lackingBytes: number): unknown => {
     const raft = leader({ committedBytesMax: 100 })
     propose(raft, bytes(lackingBytes))
