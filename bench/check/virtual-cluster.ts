@@ -3,6 +3,7 @@
  * them and to wait in virtual time; what they are asked, and what is counted, is its user's business.
  */
 import type { ClientOptions } from '../../lib/client/client.js'
+import { Connection } from '../../lib/engine/connection.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
 import { faultless, Network } from '../../lib/simulator/simulated-network.js'
@@ -36,6 +37,7 @@ export class VirtualCluster {
   /** Everything else happens within this, once; its nodes are closed afterwards. One cluster at a time. */
   async run<T>(story: () => Promise<T>): Promise<T> {
     const uninstall = this.world.install()
+    using _ = this.#waitForWorkers()
     try {
       this.network.wire = this.#process('wire')
       const result = await story()
@@ -44,6 +46,26 @@ export class VirtualCluster {
     } finally {
       uninstall()
     }
+  }
+
+  /** A statement with long values moves to a real thread in any case. Seconds would pass here meanwhile, and never as many. */
+  #waitForWorkers(): Disposable {
+    const { world } = this
+    const { prototype } = Connection
+    const original = Object.getOwnPropertyDescriptor(prototype, 'during')!
+    const during = original.value as Connection['during']
+    const awaited: Promise<number>[] = []
+    world.interlude = () =>
+      awaited.length > 0 ? Promise.allSettled(awaited.splice(0)).then(() => undefined) : undefined
+    prototype.during = function (running) {
+      const process = world.current
+      if (typeof running === 'number' || process === undefined) return during.call(this, running)
+      awaited.push(running)
+      const nextTask = new Promise<void>((resolve) => world.after(process, 0, resolve))
+      const outcome = nextTask.then(() => running)
+      return during.call(this, outcome)
+    }
+    return { [Symbol.dispose]: () => Object.defineProperty(prototype, 'during', original) }
   }
 
   /** All of it happens as a task of this process, in virtual time. */
