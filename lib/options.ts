@@ -302,7 +302,7 @@ export const nodeOptions = {
     'entries',
     4,
     1_000_000_000,
-    'Entries kept before a snapshot, so that slow followers need none; fewer where they are more than the log between two snapshots, or room on the disk is short.',
+    'Entries kept before a snapshot, so that slow followers need none; more for a member that is catching up, fewer where they are more than the log between two snapshots, or room on the disk is short.',
   ),
   diskReserveBytes: number(
     16 * MiB,

@@ -27,6 +27,12 @@ const growthMax = 12
 /** Few large entries fill a disk as many small ones do: so much log counts as `snapshotThreshold` entries. */
 const manyEntriesBytes = 128 * 1024 * 1024
 
+/**
+ * Who is quicker than the writers is at most so many snapshots' worth of log further behind when he has got one: one for its way,
+ * one for loading it. For a member that lags by more than this and the log between two snapshots, nothing is kept.
+ */
+const catchUpFactor = 2
+
 /** Databases of this size that lose half of it get a snapshot: a start and a new member would need room for what is gone. */
 const shrinkingBytesMin = 32 * 1024 * 1024
 const shrinkLookPauseMs = 1000
@@ -216,8 +222,9 @@ export class SnapshotKeeper {
       this.#databaseBytes = databaseBytes
       if (!isRunning() || this.#lastIndex >= applied) return
       this.#lastIndex = applied
-      const trailing = this.#trailing(applied, logBytes)
-      const used = this.#usedOf(trailing, applied, contentBytes)
+      const wanted = this.#wantedByOthers(applied, logBytes + catchUpFactor * contentBytes)
+      const trailing = Math.max(wanted, this.#trailing(applied, logBytes))
+      const used = Math.max(wanted, this.#usedOf(trailing, applied, contentBytes))
       this.#options.trimLog(snapshot, used)
       this.#options.onTaken({ snapshot, contentBytes, durationMs: performance.now() - beganMs })
       // Not at the next apply: by then one more entry has taken room.
@@ -282,6 +289,17 @@ export class SnapshotKeeper {
     const { limits, raft } = this.#options
     const bytesMax = Math.max(logBytes, Math.min(manyEntriesBytes, limits.snapshotLogBytesMax))
     return Math.max(nodeOptions.snapshotTrailing.min, raft.entriesWithin(applied, limits.snapshotTrailing, bytesMax))
+  }
+
+  /**
+   * How many entries up to `applied` the member lacks that is furthest behind, of those that lack at most so many bytes. Without
+   * them it would be sent this snapshot, and the next one, for as long as one takes it longer than us (decision 50).
+   */
+  #wantedByOthers(applied: Index, bytesMax: number): number {
+    const { raft } = this.#options
+    const lacks = raft.resumePoints.map((index) => applied - index)
+    const countMax = raft.entriesWithin(applied, Math.max(0, ...lacks), bytesMax)
+    return Math.max(0, ...lacks.filter((count) => count <= countMax))
   }
 
   /** Raft-wire §6.6, strategy "dynamic": of these only as many as fit in the size of the snapshot, but some in any case. */

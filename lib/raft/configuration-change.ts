@@ -148,9 +148,8 @@ function standsInForLaggard(core: Core, leadership: Leadership, leaving: ServerI
 
 /** It is not known to lack what was committed a while ago, or before our time: a leader is often replaced in order to be removed. */
 function keepsUp(core: Core, { lag, firstOwnIndex }: Leadership, progress: Progress): boolean {
-  const mayHave = progress.state === 'probe' ? progress.nextIndex - 1 : progress.matchIndex
   // A first probe begins there, whatever the other one has.
-  return isThere(progress) && mayHave >= Math.max(lag.overdue, lastUnambiguous(core, firstOwnIndex - 1, 0))
+  return isThere(progress) && progress.mayHave >= Math.max(lag.overdue, lastUnambiguous(core, firstOwnIndex - 1, 0))
 }
 
 /** The part of a round's time for which other changes wait for a server that is reached, and says nothing. */

@@ -313,6 +313,16 @@ export function heldByAll(core: Core): Index {
   return held
 }
 
+/**
+ * Of each server that is at work, the entry after which it will want the log. A spare counts too: its promotion may have taken too
+ * long, and be asked for again. A C member says nothing while a snapshot arrives.
+ */
+export function resumePoints({ leadership }: Core): Index[] {
+  return [...(leadership?.others.values() ?? [])]
+    .filter(({ state, isHeard, mayBeGone }) => state === 'snapshot' || (isHeard && !mayBeGone))
+    .map(({ mayHave, snapshotIndex }) => Math.max(mayHave, snapshotIndex))
+}
+
 /** The entry that its next message may follow. A C member compares nothing but terms, and may refuse whatever is earlier. */
 function safePrevIndex(core: Core, { mayBeC, nextIndex, matchIndex }: Progress): Index {
   return mayBeC ? nextIndex - 1 : lastUnambiguous(core, nextIndex - 1, matchIndex)

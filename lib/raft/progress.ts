@@ -104,6 +104,11 @@ export class Progress {
     return this.state === 'replicate' && this.isReached && !this.mayBeC && this.hasGoodDisk && !this.isForgetful
   }
 
+  /** It is not known to lack an entry up to here. */
+  get mayHave(): Index {
+    return this.state === 'probe' ? this.nextIndex - 1 : this.matchIndex
+  }
+
   /** Of a C member, whose answers may speak of a stale tail until then (raft-wire §6.4, safety remark): see leader.ts. */
   holdsBarrier = false
   /** Being found out, by this question and the next one. `said`: its success since it has answered the first. */

@@ -51,6 +51,7 @@ import {
   nextTickOfLeader,
   propose,
   replicate,
+  resumePoints,
   tellCommit,
   tickLeader,
 } from './leader.js'
@@ -361,6 +362,10 @@ export class Raft {
   /** Leader: addresses of the followers that will soon have applied what is committed now. Those of C are left out. */
   get keepingUp(): string[] {
     return keepingUp(this.#core).map(({ address }) => address)
+  }
+  /** Leader: of each server that takes entries or a snapshot, the entry after which it will want the log. */
+  get resumePoints(): Index[] {
+    return resumePoints(this.#core)
   }
   /** Leader: a member is being caught up, and gets its vote by an entry that may be appended at any step. */
   get isPromoting(): boolean {

@@ -61,6 +61,7 @@ export function driven(
     isTransferring: false,
     configuration,
     progress: () => [],
+    resumePoints: [],
     termAt: () => 1,
     configurationAt: () => ({ configuration, index: 1 }),
     entriesWithin: (_, countMax) => countMax,

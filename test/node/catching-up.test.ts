@@ -1,0 +1,69 @@
+/** A member is brought up while writes go on, and takes longer for it than its leader for the next snapshots. In virtual time. */
+import test from 'ava'
+import { addressOf, VirtualCluster } from '../../bench/check/virtual-cluster.js'
+import { Client } from '../../lib/client/client.js'
+import type { Node } from '../../lib/node/node.js'
+
+const MB = 1_000_000
+const rows = 40
+const rowBytes = MB / 10
+const databaseBytes = rows * rowBytes
+/** Of the member's link: four seconds for the database. */
+const linkBytesPerMs = 1000
+const limits = { snapshotThreshold: 4, snapshotTrailing: 4, snapshotLogBytesMax: 2 ** 20 }
+const options = { limits, seams: { segmentBytes: 2 ** 18 } }
+
+interface Outcome {
+  readonly installed: number
+  /** When the writes end. */
+  readonly entriesBehind: number
+  /** The most that the leader's log has had. */
+  readonly logBytesMax: number
+}
+
+/** `load`: what is written, as a part of what the link carries. `meanwhile`: before each write. */
+async function join(load: number, writes: number, meanwhile?: (cluster: VirtualCluster) => void): Promise<Outcome> {
+  const cluster = new VirtualCluster()
+  cluster.network.narrow(addressOf(2), linkBytesPerMs)
+  return cluster.run(async () => {
+    const leader: Node = await cluster.start(1, options)
+    const far = await cluster.start(2, options)
+    return cluster.do(async () => {
+      await using db = new Client({ ...cluster.reach, database: 'app' })
+      await db.exec('CREATE TABLE t (x)')
+      for (let row = 0; row < rows; row++) await db.exec('INSERT INTO t VALUES (randomblob(?))', [rowBytes])
+      await db.add({ id: 2, address: addressOf(2), role: 'standby' })
+      let logBytesMax = 0
+      for (let write = 0; write < writes; write++) {
+        meanwhile?.(cluster)
+        await db.exec('UPDATE t SET x = randomblob(?) WHERE rowid = ?', [rowBytes, 1 + (write % rows)])
+        await new Promise((resolve) => setTimeout(resolve, rowBytes / linkBytesPerMs / load))
+        logBytesMax = Math.max(logBytesMax, leader.metrics().log.bytes)
+      }
+      const entriesBehind = leader.status.lastIndex - far.status.lastIndex
+      return { installed: far.metrics().snapshotsInstalled, entriesBehind, logBytesMax }
+    })
+  })
+}
+
+test.serial(
+  'a member that is quicker than the writers needs one snapshot, however many the leader takes',
+  async (t) => {
+    t.like(await join(0.6, 120), { installed: 1, entriesBehind: 0 })
+  },
+)
+
+test.serial('for one that is slower the log grows by twice the databases, and no more', async (t) => {
+  const { installed, logBytesMax } = await join(1.5, 400)
+  t.true(installed > 1)
+  const usualBytes = 3 * limits.snapshotLogBytesMax
+  t.true(logBytesMax > 2 * databaseBytes && logBytesMax < 2 * databaseBytes + usualBytes, `${logBytesMax} bytes`)
+})
+
+test.serial('nothing is kept for one that does not answer', async (t) => {
+  const { logBytesMax } = await join(0.1, 120, ({ network }) => {
+    network.cut(addressOf(1), addressOf(2))
+    network.breakConnections(addressOf(2), 1)
+  })
+  t.true(logBytesMax < 3 * limits.snapshotLogBytesMax, `${logBytesMax} bytes`)
+})
