@@ -302,6 +302,11 @@ void PageFile::CallWriter() {
 void PageFile::Work() {
   const std::lock_guard working(work_mutex_);
   MakeHoles();
+  {
+    // Or each time that the disk is full would leave more in memory, for good.
+    const std::lock_guard guard(mutex_);
+    if (MayWrite()) queued_.merge(stranded_);
+  }
   for (size_t left = QueuedBytes() / kPageBytes; left > 0;) {
     const size_t written = WriteNeighbours();
     if (written == 0) return;

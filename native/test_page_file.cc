@@ -190,6 +190,21 @@ TEST(WhatTheDiskDoesNotTakeStaysInMemory) {
   }
 }
 
+TEST(WhatWasQueuedWhenTheDiskBecameFullIsWrittenWithTheNextPages) {
+  HeldWriter writer;
+  const TestPageFile pages(0, writer.Take());
+  const TestNode node(pages);
+  for (const bool is_full : {true, false}) {
+    pages->set_paused(false);
+    Insert(node, *node.Connect(), 100);
+    CHECK(node->Checkpoint());
+    pages->set_paused(is_full);
+    writer.GoOn();
+    CHECK((pages->ExcessBytes() > 100 * wal::kPageBytes) == is_full);
+  }
+  CHECK(pages->ExcessBytes() == wal::kPageBytes && Query(*node.Connect(), "SELECT sum(n) FROM t") == "200\n");
+}
+
 TEST(WhileTheDiskHangsPagesAreReadChangedAndFreedInMemory) {
   HeldWriter writer;
   const TestPageFile pages(0, writer.Take());
