@@ -198,7 +198,11 @@ class LogWriterBinding final : public Napi::ObjectWrap<LogWriterBinding> {
     std::unique_ptr<LogWriter> writer = event_fd < 0 ? nullptr : OpenLogWriter(method, event_fd, &error);
     if (writer == nullptr) {
       if (event_fd >= 0) close(event_fd);
-      Napi::Error failure = Napi::Error::New(env, std::string("no way to write the log: ") + strerror(error));
+      const bool lacks_thread = method == LogWriteMethod::kThread && error == EAGAIN;
+      const std::string why = lacks_thread ? "no thread could be started: the process is at its limit of tasks (TasksMax, "
+                                             "--pids-limit, ulimit -u) or of memory"
+                                           : strerror(error);
+      Napi::Error failure = Napi::Error::New(env, "no way to write the log: " + why);
       failure.Set("errno", Napi::Number::New(env, -error));
       throw failure;
     }
