@@ -57,10 +57,12 @@ export class PageKeeper {
   async *paced(content: AsyncIterable<Uint8Array>, { waits }: { waits: boolean }): AsyncGenerator<Uint8Array> {
     for await (const piece of content) {
       this.#check()
-      while (this.isOverflowing) {
-        if (this.#isOutOfRoom && (!waits || this.#room.isClosed)) throw this.#noRoom()
+      while (this.isOverflowing && !this.#room.isClosed) {
+        if (this.#isOutOfRoom && !waits) throw this.#noRoom()
         await this.whenRoom()
       }
+      // The snapshot is stored, and the next start makes its pages anew: a stop would wait for gigabytes in vain.
+      if (this.#room.isClosed) throw new DqliteError('CLOSED', 'server is shutting down')
       yield piece
     }
   }

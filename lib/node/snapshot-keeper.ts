@@ -360,7 +360,9 @@ export class SnapshotKeeper {
     onWhole: () => void,
   ): Promise<void> {
     const { directory, disk, clock, isRunning, raft, onWarning } = this.#options
-    if (!isRunning() || this.#received !== undefined || disk.refusesSnapshots(clock())) {
+    // It would take the room that the pages of its twin wait for.
+    const isKnown = snapshot.last.index <= (raft.installingSnapshot?.last.index ?? 0)
+    if (!isRunning() || isKnown || this.#received !== undefined || disk.refusesSnapshots(clock())) {
       // Given up unread; the leader tries again.
       await content[Symbol.asyncIterator]().return?.()
       return

@@ -190,6 +190,15 @@ test('entries and snapshots wait for a page file that is behind, and so does a s
   t.false(pages.isOverflowing)
 })
 
+test('a stop does not wait for the pages of a snapshot that is being installed', async (t) => {
+  const { dir, engine, room } = engineWithRoom(t)
+  const pages = new PageKeeper(engine.openPageFile(dir, 0), { room, dir })
+  const pieces = pages.paced(Readable.from([Buffer.alloc(1), Buffer.alloc(1)]), { waits: true })
+  t.false((await pieces.next()).done)
+  await room.close()
+  await t.throwsAsync(pieces.next(), { code: 'CLOSED' })
+})
+
 test('a page that comes back changed reaches nobody: the node fails, and a restart has everything', async (t) => {
   const [port] = await freePorts(1)
   const failures: DqliteError[] = []

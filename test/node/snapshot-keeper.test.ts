@@ -230,6 +230,19 @@ test.serial('only the one that the core waits for is kept, whatever else arrives
   t.deepEqual(await did(), ['give up 25', 'discard 24'])
 })
 
+test.serial('one that comes again while it is being installed takes no room; a later one may be of use', async (t) => {
+  const { arrive, hand, hold, did, core } = keeping(t)
+  const end = hold('install 30')
+  await arrive(snapshotAt(30))
+  hand({ snapshot: snapshotAt(30) })
+  core.installingSnapshot = snapshotAt(30)
+  await did()
+  await arrive(snapshotAt(30))
+  await arrive(snapshotAt(31))
+  t.deepEqual(await did(), ['give up 30', 'receive 31'])
+  end()
+})
+
 test.serial('one that is not wanted and cannot be deleted is a warning, and no internal error', async (t) => {
   const { arrive, hold, did, seen } = keeping(t)
   const end = hold('discard 20')
