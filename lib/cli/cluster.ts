@@ -8,7 +8,7 @@ import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
 import { listOf, type Member } from '../client/discovery.js'
 import { roles } from '../codec/client-protocol.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import { whyUnreachable } from '../network/dial.js'
 import { asLine } from '../logger.js'
 import type { Role } from '../raft/types.js'
@@ -179,8 +179,10 @@ async function answering(client: Client, address: string, timeoutMs: number): Pr
       return
     } catch (cause) {
       if (client.isClosed) throw cause
-      if (performance.now() > endMs)
-        throw new DqliteError('NO_CONNECTION', `no node answers at ${address}; start it, then add it`, { cause })
+      if (performance.now() > endMs) {
+        const what = `no node answers at ${address} (${messageOf(cause)})`
+        throw new DqliteError('NO_CONNECTION', `${what}; start it if it does not run, then add it`, { cause })
+      }
     }
     await pause(lookMs)
   }

@@ -11,6 +11,7 @@ import type { ClusterId, ServerId } from '../raft/types.js'
 import { Breaks } from './breaks.js'
 import { type Dial, dial, type ServerWire, unsentBelowTls, whenClosed } from './dial.js'
 import { DirectSocket } from './direct-socket.js'
+import { alertOf } from './tls.js'
 
 const silenceTimeoutMsDefault = 10_000
 /** TCP may hold an acknowledgement back for 40 ms, and the system counts the time since the last one in ticks of up to 10 ms. */
@@ -313,11 +314,15 @@ export class Outbound {
         if (isRefusal(cause)) {
           this.#triesOnceMore = false
           this.#options.onRefused()
-        } else if (++this.#failures === failuresBeforeWarning) this.#options.onFailing?.(why)
+        } else this.#countFailure(why)
         this.#lost(new DqliteError('NO_CONNECTION', `no connection to ${this.address}: ${why}`, { cause }))
       },
     )
     this.#options.track(attempt)
+  }
+
+  #countFailure(why: string): void {
+    if (++this.#failures === failuresBeforeWarning) this.#options.onFailing?.(why)
   }
 
   #goOn(state: Connected): void {
@@ -337,12 +342,22 @@ export class Outbound {
     }
     this.#state = state
     this.hasFailed = false
+    const failuresBefore = this.#failures
     this.#failures = 0
     this.#unansweredSince = undefined
     this.#unacknowledgedSince = undefined
     this.#options.track(whenClosed(connection))
     // What goes wrong with the socket ends in 'close'; dial's own listener keeps its errors from being unhandled.
-    socket.on('error', () => socket.destroy())
+    socket.on('error', (cause: Error) => {
+      // With TLS 1.3 our handshake is over before the other end has looked at our certificate.
+      const refusal = this.#state === state ? alertOf(cause) : undefined
+      if (refusal !== undefined) {
+        this.hasFailed = true
+        this.#failures = failuresBefore
+        this.#countFailure(refusal)
+      }
+      socket.destroy()
+    })
     socket.on('close', () => {
       if (this.#state !== state) return
       this.#lost(this.#connectionLost())

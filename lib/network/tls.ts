@@ -115,7 +115,7 @@ const foreignName = 'ERR_TLS_CERT_ALTNAME_INVALID'
 /** Certificates do not suit, or there is no TLS: trying again changes nothing. Who hangs up may only be restarting. */
 function isRefusal(cause: Error): boolean {
   const { code = '' } = cause as NodeJS.ErrnoException
-  return code !== 'ECONNRESET' && (code === foreignName || code in explanations || alertOf(code) !== undefined)
+  return code !== 'ECONNRESET' && (code === foreignName || code in explanations || alertOf(cause) !== undefined)
 }
 
 const explanations: Readonly<Record<string, string>> = {
@@ -139,12 +139,17 @@ const explanations: Readonly<Record<string, string>> = {
 /** In words, where we have any: OpenSSL's own have the addresses of its memory in them. */
 export function explain(cause: Error): string {
   const { code = '' } = cause as NodeJS.ErrnoException
-  const words = explanations[code] ?? alertOf(code)
-  return words ?? cause.message.replace(/^[0-9A-F]+:error:/, '').trim()
+  return explanations[code] ?? explainBreak(cause)
+}
+
+/** As `explain`, for any connection that was made. With TLS 1.3 only then has the other end looked at our certificate. */
+export function explainBreak(cause: Error): string {
+  const { library, reason } = cause as { readonly library?: string; readonly reason?: string }
+  return alertOf(cause) ?? (library !== undefined && reason !== undefined ? `TLS: ${reason}` : cause.message)
 }
 
 /** `ERR_SSL_TLSV1_ALERT_UNKNOWN_CA`: what the other end says of us. What stands before `ALERT` changes with OpenSSL's version. */
-function alertOf(code: string): string | undefined {
+export function alertOf({ code = '' }: NodeJS.ErrnoException): string | undefined {
   const match = /^ERR_SSL_(?:SSL|TLS).*?_ALERT_(.*)$/.exec(code)
   return match === null ? undefined : `it refused us: ${match[1]!.toLowerCase().replaceAll('_', ' ')}`
 }

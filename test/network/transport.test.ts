@@ -1,8 +1,10 @@
 import test from 'ava'
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import net from 'node:net'
 import { mock } from 'node:test'
+import tls from 'node:tls'
 import { runInNewContext } from 'node:vm'
 import {
   encodeChecksumOf,
@@ -11,6 +13,7 @@ import {
   encodeMessage,
   PeerMessageStream,
 } from '../../lib/codec/peer-protocol.js'
+import { Client } from '../../lib/client/client.js'
 import { decodeRequest } from '../../lib/codec/client-protocol.js'
 import { MessageStream } from '../../lib/codec/message-stream.js'
 import { DqliteError } from '../../lib/errors.js'
@@ -19,6 +22,7 @@ import { Listener } from '../../lib/network/listener.js'
 import { Transport, type TransportOptions } from '../../lib/network/transport.js'
 import type { AppendEntries, Entry, Envelope, InstallSnapshot, Message, ServerId } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
+import { Authority } from '../support/certificates.js'
 import { closed, connectTo, rawServer, until } from './sockets.js'
 
 const MiB = 1024 * 1024
@@ -173,6 +177,28 @@ test.serial('large entries arrive as others do', async (t) => {
   await arrives(b, other)
   t.deepEqual([...a.unreachable, ...b.warnings, ...c.warnings], [])
   await Promise.all([a.close(), b.close(), c.close()])
+})
+
+test.serial('a refusal that TLS 1.3 sends after the handshake is told in words, to members and clients', async (t) => {
+  const pem = new Authority().issue({ names: ['127.0.0.1'] })
+  const strict = tls.createServer({ ...pem, requestCert: true, minVersion: 'TLSv1.3' })
+  const server = await rawServer((raw) => strict.emit('connection', raw))
+  t.teardown(() => server.close())
+  const withoutCertificate = async (address: string): Promise<net.Socket> => {
+    const socket = tls.connect({ socket: await connectTo(address), ca: pem.ca, host: '127.0.0.1' })
+    await once(socket, 'secureConnect')
+    return socket
+  }
+  const a = await member(1n, { reconnectMs: 1, dial: withoutCertificate })
+  t.teardown(() => a.close())
+  await until(() => {
+    a.transport.send([to({ id: 2n, address: server.address }, vote(1))])
+    return a.warnings.length > 0
+  }, 'a warning')
+  t.deepEqual(a.warnings, [`server 2 at ${server.address} is not reached: it refused us: certificate required`])
+
+  await using client = new Client({ addresses: [server.address], dial: withoutCertificate })
+  await t.throwsAsync(client.describe({ address: server.address }), { message: /it refused us: certificate required/ })
 })
 
 test.serial('why a peer cannot be connected to is told once, unless nobody listens there', async (t) => {
