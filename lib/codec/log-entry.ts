@@ -232,7 +232,7 @@ export function entryFromParts(index: Index, term: Term, typeCode: number, data:
 export function entryData(entry: Entry): Uint8Array {
   switch (entry.type) {
     case 'command':
-      assert(entry.data !== undefined, `the data of entry ${entry.index} is not in memory`)
+      assert(entry.data !== undefined, 'the data of an entry is not in memory')
       assert(entry.data.length === entry.byteLength)
       return entry.data
     case 'barrier':

@@ -105,7 +105,7 @@ export class Segment {
   }
 
   #at(index: Index): number {
-    assert(index >= this.first && index <= this.last, `entry ${index} is not in ${this.name}`)
+    assert(index >= this.first && index <= this.last, 'an entry is looked for in another segment')
     return index - this.first
   }
 
