@@ -62,7 +62,7 @@ export function onlyReads(sql: string): boolean {
 }
 
 /** Does this single statement change rows? */
-export const writesRows = (sql: string): boolean => writingWords.has(firstWord(sql)) && !onlyReads(sql)
+export const writesRows = (sql: string): boolean => !onlyReads(sql) && writingWords.has(firstWord(sql))
 
 /** Does this single statement answer with rows, be they none? What does not answers with the number of changes. */
 export function yieldsRows(sql: string): boolean {

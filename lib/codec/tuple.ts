@@ -182,7 +182,7 @@ export function decodeRows(body: Uint8Array, options: RowOptions = {}): Rows {
     const count = reader.index()
     if (count > reader.remaining / 8) throw malformed(`${count} columns in ${body.byteLength} bytes`)
     const columns: string[] = []
-    for (let i = 0; i < count; i++) columns.push(reader.text())
+    for (let i = 0; i < count; i++) columns.push(readColumnName(body, reader))
     const rows: SqlValue[][] = []
     for (;;) {
       const marker = readMarker(body, reader)
@@ -194,6 +194,27 @@ export function decodeRows(body: Uint8Array, options: RowOptions = {}): Rows {
       rows.push(readRow(body, reader, columns, options))
     }
   })
+}
+
+/** Short ones of ASCII, each in the place of its hash until another one takes that. */
+const recentNames = new Array<string>(512).fill('')
+const recentNameBytesMax = 64
+
+/** Names come again with each answer. To decode one, and for V8 to find it among its keys, takes longer than a row of a few values. */
+function readColumnName(body: Uint8Array, reader: ByteReader): string {
+  const start = reader.offset
+  let end = start
+  let hash = 0
+  for (; end < start + recentNameBytesMax && body[end]! > 0 && body[end]! < 0x80; end++)
+    hash = (Math.imul(hash, 31) + body[end]!) | 0
+  if (body[end] !== 0) return reader.text()
+  const place = hash & (recentNames.length - 1)
+  const recent = recentNames[place]!
+  let isSame = recent.length === end - start
+  for (let i = 0; isSame && i < recent.length; i++) isSame = recent.charCodeAt(i) === body[start + i]
+  if (!isSame) return (recentNames[place] = reader.text())
+  reader.skip(pad8(recent.length + 1))
+  return recent
 }
 
 /** A marker stands where a row header would; no type is 14 or 15, so its first byte tells (client-protocol §4.3). */

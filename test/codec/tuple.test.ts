@@ -119,6 +119,15 @@ test('any number of columns has its types in nibbles, low first', (t) => {
   }
 })
 
+test('names of columns are what was sent, whatever names came before', (t) => {
+  // Aa and BB have one hash, and so have the next two; the bytes of é are those of the two characters behind it.
+  const long = 'n'.repeat(64)
+  const names = ['Aa', 'BB', 'AaAa', 'AaBB', '', 'a', 'é', 'Ã©', 'eight_ch', long, `${long}n`, `${long}m`]
+  for (const sent of [names, names, names.toReversed()]) t.deepEqual(decodeRows(encodeRows(sent, [])).columns, sent)
+  const cut = encodeRows(['Aa'], []).subarray(0, 11)
+  t.throws(() => decodeRows(cut), { code: 'BAD_RESPONSE' })
+})
+
 test('integers beyond 2^53 are an error as numbers and themselves as bigints', (t) => {
   for (const value of [2n ** 53n, -(2n ** 53n), 2n ** 63n - 1n, -(2n ** 63n)]) {
     t.throws(() => decodeRows(one(int(1, value))), { code: 'UNSAFE_INTEGER', message: /column c holds/ })
