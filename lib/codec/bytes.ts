@@ -11,6 +11,8 @@ const wordBytes = 8
 const two32 = 2 ** 32
 /** A Buffer's own methods count in 31 bits: a dump is longer. */
 const bufferOffsetMax = 2 ** 31 - 1
+/** So many bytes are looked through in the time that it takes to call a search. */
+const shortTextBytesMax = 32
 
 /** Bytes from `n` up to the next whole word. */
 export const pad8 = (n: number): number => Math.ceil(n / wordBytes) * wordBytes
@@ -111,6 +113,8 @@ export class ByteReader {
 
   #nextNul(): number {
     const bytes = this.#bytes
+    const nearEnd = Math.min(this.offset + shortTextBytesMax, bytes.length)
+    for (let at = this.offset; at < nearEnd; at++) if (bytes[at] === 0) return at
     // A Buffer's own search is much faster.
     const at =
       bytes.length <= bufferOffsetMax

@@ -229,7 +229,8 @@ function readMarker(body: Uint8Array, reader: ByteReader): number | undefined {
 function readRow(body: Uint8Array, reader: ByteReader, columns: readonly string[], options: RowOptions): SqlValue[] {
   const header = reader.skip(rowHeaderBytes(columns.length))
   const row = new Array<SqlValue>(columns.length)
-  for (let i = 0; i < row.length; i++) row[i] = readValue(reader, columnType(body, i, header), columns[i]!, options)
+  for (let i = 0; i < row.length; i++)
+    row[i] = readValue(body, reader, columnType(body, i, header), columns[i]!, options)
   return row
 }
 
@@ -239,14 +240,18 @@ const inlineBytesMax = 64
 const pooledBytesMax = 4096
 
 /** A view would keep the whole message alive as long as the caller keeps one cell. */
-function copyOf(blob: Uint8Array): Buffer {
-  if (blob.length > inlineBytesMax && blob.length <= pooledBytesMax) return Buffer.from(blob)
-  const copy = Buffer.allocUnsafeSlow(blob.length)
-  copy.set(blob)
+function readBlob(body: Uint8Array, reader: ByteReader): Buffer {
+  const length = reader.index()
+  const start = reader.skip(pad8(length))
+  const copy =
+    length > inlineBytesMax && length <= pooledBytesMax ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length)
+  // To make a view takes longer than to copy a few bytes.
+  if (length <= inlineBytesMax) for (let i = 0; i < length; i++) copy[i] = body[start + i]!
+  else copy.set(body.subarray(start, start + length))
   return copy
 }
 
-function readValue(reader: ByteReader, type: number, column: string, options: RowOptions): SqlValue {
+function readValue(body: Uint8Array, reader: ByteReader, type: number, column: string, options: RowOptions): SqlValue {
   switch (type) {
     case valueTypes.integer:
       return options.integers === 'bigint' ? reader.i64() : safe(reader.roundedI64(), column)
@@ -255,7 +260,7 @@ function readValue(reader: ByteReader, type: number, column: string, options: Ro
     case valueTypes.text:
       return reader.text()
     case valueTypes.blob:
-      return copyOf(reader.blob())
+      return readBlob(body, reader)
     case valueTypes.null:
       reader.skip(8)
       return null
