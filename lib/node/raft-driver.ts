@@ -601,6 +601,7 @@ export class RaftDriver implements Replicator {
     this.#pipeline.hurry(Infinity)
     this.#proposer.appendIfDue()
     if (late.lostTicks > 0) this.#raft.step({ type: 'stoodStill', ticks: late.lostTicks })
+    for (const to of this.#sender!.heldUp) this.#raft.step({ type: 'sending', to })
     this.#count(ticks, now)
     this.#proposer.onTick(now)
     this.#snapshots.onTick(now)

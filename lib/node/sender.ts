@@ -88,6 +88,11 @@ export class Sender {
     return this.#slowPeers.has(to)
   }
 
+  /** All of these. */
+  get heldUp(): Iterable<ServerId> {
+    return this.#slowPeers.keys()
+  }
+
   /** This member leads that term no more: what it had for its followers does not leave, also if it is still being read. */
   dropBacklogs(term: Term, whose: WhoseBacklogs): void {
     this.#endedTerm = term

@@ -27,6 +27,7 @@ export interface SuccessionOptions {
     | 'lastIndex'
     | 'heir'
     | 'needOfTerm'
+    | 'needsOwnTerm'
     | 'isFar'
     | 'isShortOfVotes'
     | 'isSuccessorAway'
@@ -77,6 +78,7 @@ export class Succession {
   /** By then a new leader has heard the voters that are there. */
   #heardByMs = -Infinity
   #awaitsHeir = false
+  #awaitsOwnTerm = false
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -222,7 +224,13 @@ export class Succession {
 
   /** Decision 14. */
   ifTermIsNeeded(nowMs: number): void {
-    const { raft, watchdog, disk } = this.#options
+    const { raft, watchdog, disk, pipeline } = this.#options
+    // While writes overlap there is no moment at which none is under way.
+    if (raft.needsOwnTerm !== this.#awaitsOwnTerm) {
+      this.#awaitsOwnTerm = !this.#awaitsOwnTerm
+      if (this.#awaitsOwnTerm) pipeline.pause()
+      else pipeline.resume()
+    }
     watchdog.warnIfShortOfVotes(nowMs, raft.isShortOfVotes)
     const need = raft.needOfTerm
     if (need === undefined) return

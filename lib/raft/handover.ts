@@ -124,12 +124,17 @@ export function needOfTerm(core: Core): { readonly voter: ServerId; readonly hei
 
 /**
  * The same need of one who has no vote. The only voter has no heir, and keeps its term while it runs: that one could
- * not become the second voter, nor be recovered from. So it succeeds itself, at a moment when no answer is owed.
+ * not become the second voter, nor be recovered from. So it succeeds itself, at a moment when no answer is owed; the host sees to it
+ * that one comes. At every tick, but the need is only looked for once in an election timeout: a member may say so for ever.
  */
 export function succeedItself(core: Core, leadership: Leadership): void {
-  if (!isOnlyVoter(core.configuration, core.id) || core.isDiskFull) return
-  if (core.lastApplied !== core.log.lastIndex || leadership.promotion !== undefined) return
-  if (!leadership.others.values().some((one) => one.isForgetful && hasProof(leadership, one))) return
+  if (!leadership.needsOwnTerm && leadership.ticksSinceQuorumCheck > 0) return
+  leadership.needsOwnTerm =
+    isOnlyVoter(core.configuration, core.id) &&
+    !core.isDiskFull &&
+    leadership.promotion === undefined &&
+    leadership.others.values().some((one) => one.isForgetful && hasProof(leadership, one))
+  if (!leadership.needsOwnTerm || core.lastApplied !== core.log.lastIndex) return
   becomeFollower(core, core.term)
   campaign(core)
 }

@@ -86,9 +86,9 @@ export function tickLeader(core: Core): void {
       becomeFollower(core, core.term)
       return
     }
-    succeedItself(core, leadership)
-    if (core.leadership !== leadership) return
   }
+  succeedItself(core, leadership)
+  if (core.leadership !== leadership) return
 
   for (const server of core.configuration.servers) {
     if (!getsEntries(core, leadership, server)) continue
@@ -125,6 +125,7 @@ export function nextTickOfLeader(core: Core): number {
     core.lastPersisted === core.log.lastIndex &&
     leadership.sharedIndex === Infinity &&
     reads.waiting.length + reads.confirming.length === 0 &&
+    !leadership.needsOwnTerm &&
     promotion === undefined &&
     transfer === undefined
   if (!isIdle) return 1
@@ -314,12 +315,12 @@ export function heldByAll(core: Core): Index {
 }
 
 /**
- * Of each server that is at work, the entry after which it will want the log. A spare counts too: its promotion may have taken too
- * long, and be asked for again. A C member says nothing while a snapshot arrives.
+ * Of each server that has answered and is not known to be gone, the entry after which it will want the log. Silence says nothing: a
+ * C member is mute while a message arrives, and a spare is not asked, though its promotion may only have taken too long.
  */
 export function resumePoints({ leadership }: Core): Index[] {
   return [...(leadership?.others.values() ?? [])]
-    .filter(({ state, isHeard, mayBeGone }) => state === 'snapshot' || (isHeard && !mayBeGone))
+    .filter(({ answeredAtTick, mayBeGone }) => answeredAtTick > -Infinity && !mayBeGone)
     .map(({ mayHave, snapshotIndex }) => Math.max(mayHave, snapshotIndex))
 }
 
@@ -470,6 +471,12 @@ function noticeDroppedSnapshot(leadership: Leadership, progress: Progress, quest
   progress.droppedSnapshots++
   progress.becomeProbe()
   leadership.isSendDue = true
+}
+
+/** A C member says nothing while a snapshot arrives: its time begins when all has left. */
+export function stillSending(core: Core, to: ServerId): void {
+  const progress = core.leadership?.others.get(to)
+  if (progress?.mayBeC === true) progress.ticksInSnapshot = 0
 }
 
 /** The transport could not send: go back to what is known. */

@@ -52,6 +52,7 @@ import {
   propose,
   replicate,
   resumePoints,
+  stillSending,
   tellCommit,
   tickLeader,
 } from './leader.js'
@@ -177,6 +178,9 @@ export class Raft {
         targetUnreachable(core, event.to)
         voterUnreachable(core, event.to)
         core.strays.onUnreachable(event.to, core.ticksSinceStart)
+        return undefined
+      case 'sending':
+        stillSending(core, event.to)
         return undefined
       case 'gone':
         leaderGone(core, event.server)
@@ -363,7 +367,7 @@ export class Raft {
   get keepingUp(): string[] {
     return keepingUp(this.#core).map(({ address }) => address)
   }
-  /** Leader: of each server that takes entries or a snapshot, the entry after which it will want the log. */
+  /** Leader: of each server that seems to be there, the entry after which it will want the log. */
   get resumePoints(): Index[] {
     return resumePoints(this.#core)
   }
@@ -409,6 +413,10 @@ export class Raft {
   /** Leader: this voter has lost entries and votes again only in a later term, which that heir would win. */
   get needOfTerm(): ReturnType<typeof needOfTerm> {
     return needOfTerm(this.#core)
+  }
+  /** The only voter: it elects itself anew at the first tick at which all is applied. */
+  get needsOwnTerm(): boolean {
+    return this.#core.leadership?.needsOwnTerm === true
   }
   /** Leader: somebody who takes entries has not said that it is one of ours. */
   get leadsC(): boolean {

@@ -184,6 +184,8 @@ export type RaftEvent =
   | { readonly type: 'snapshotFailed'; readonly last: EntryId }
   /** A message to `to` could not be sent (no connection, queue full): replication goes back to probing. */
   | { readonly type: 'unreachable'; readonly to: ServerId }
+  /** Before a tick: a message to `to` is still on its way out. The transport says `unreachable` if it stands still. */
+  | { readonly type: 'sending'; readonly to: ServerId }
   /** Nobody listens at the address of this server any more: its process has ended, as far as one can tell. */
   | { readonly type: 'gone'; readonly server: ServerId }
   | { readonly type: 'readIndex'; readonly id: number }

@@ -388,6 +388,7 @@ export class Watch {
       case 'persistFailed':
       case 'snapshotFailed':
       case 'unreachable':
+      case 'sending':
       case 'gone':
       case 'readIndex':
       case 'change':

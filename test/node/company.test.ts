@@ -152,9 +152,24 @@ test.serial(
       return node.status.term - term
     }
     const options = { isOnlyVoter: true, commitMs: 90, groupCommitDelayMsMax: 100 }
-    t.is(await withWriters(5, story, options), 1, 'but when nobody writes')
+    t.is(await withWriters(5, story, options), 1)
   },
 )
+
+test.serial('it does not wait for writers who always overlap to stop: they wait for it', async (t) => {
+  const story = async ({ node, client, write }: Scene): Promise<number> => {
+    const { term } = node.status
+    const endMs = performance.now() + 3 * timing.electionTimeoutMs
+    const writers = [0, 300, 600].map(async (lateMs) => {
+      await pause(lateMs)
+      while (performance.now() < endMs) await write(1)
+      return node.status.term - term
+    })
+    await client.add({ id: 2, address: addressOf(2), role: 'standby' })
+    return Math.min(...(await Promise.all(writers)))
+  }
+  t.is(await withWriters(1, story, { isOnlyVoter: true, commitMs: 900 }), 1)
+})
 
 test.serial('nor does what fills an entry by itself wait, or anything when there is no room for others', (t) => {
   const lacksWriters = (bytes: number, { isShut = false } = {}): boolean => {

@@ -494,3 +494,19 @@ test.serial(
     )
   },
 )
+
+test.serial('before each tick the core hears of a snapshot that is still leaving', async (t) => {
+  const { hand, hold, pass, steps } = driven(t)
+  const end = hold('close snapshot')
+  const message = { type: 'installSnapshot', term: 1, snapshot: snapshotAt(30) } as const
+  hand({ messages: [{ to: 2n, address: 'there', message }] })
+  const stepsOfTick = async (): Promise<string[]> => {
+    await settled()
+    steps.length = 0
+    pass(tickMs)
+    return steps.map(({ type }) => type)
+  }
+  t.deepEqual(await stepsOfTick(), ['sending', 'tick'])
+  end()
+  t.deepEqual(await stepsOfTick(), ['tick'])
+})

@@ -753,6 +753,17 @@ test('a snapshot that a C follower has dropped is sent again, after twice as lon
   )
 })
 
+test('the time for a snapshot to a C follower, which says nothing meanwhile, begins when all of it has left', (t) => {
+  const raft = installingAtC()
+  for (let ticks = 0; ticks < 2 * testOptions.installSnapshotTimeoutTicks; ticks++) {
+    raft.step({ type: 'sending', to: 2n })
+    tick(raft)
+    receive(raft, 3n, appended(2, raft.lastIndex))
+  }
+  t.is(stateOf(raft, 2n)[0], 'snapshot')
+  t.deepEqual(raft.resumePoints, [7, raft.lastIndex])
+})
+
 test('a snapshot that a C follower installs is not sent again (raft-wire §6.6)', (t) => {
   t.is(ticksUntilSentAgain(installingAtC(), 0), undefined)
 })

@@ -62,6 +62,7 @@ export function driven(
     configuration,
     progress: () => [],
     resumePoints: [],
+    needsOwnTerm: false,
     termAt: () => 1,
     configurationAt: () => ({ configuration, index: 1 }),
     entriesWithin: (_, countMax) => countMax,
