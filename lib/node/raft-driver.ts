@@ -185,6 +185,7 @@ export class RaftDriver implements Replicator {
       keepsBreaking: (id) => this.#transport!.keepsBreaking(id),
       losesClients: options.losesClients,
       stepDown: () => this.#step({ type: 'stepDown' }),
+      succeedItself: () => this.#step({ type: 'succeedItself' }),
       heartbeatMs: limits.heartbeatMs,
       electionTimeoutMs: limits.electionTimeoutMs,
       pipelineMsMax: limits.pipelineMsMax,

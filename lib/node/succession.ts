@@ -46,6 +46,7 @@ export interface SuccessionOptions {
   /** Nor do those of clients. */
   readonly losesClients: () => boolean
   readonly stepDown: () => void
+  readonly succeedItself: () => void
   readonly heartbeatMs: number
   readonly electionTimeoutMs: number
   readonly pipelineMsMax: number
@@ -70,7 +71,7 @@ export class Succession {
   readonly #linkPause: GrowingPause
   /** And this: the work may be that of whoever leads. */
   readonly #loopPause: GrowingPause
-  /** After a drain that has found no heir: each keeps new transactions waiting. */
+  /** After a drain that has found no heir, or was for a term of our own: each keeps new transactions waiting. */
   readonly #drainPause: GrowingPause
   #isTryingLinks = false
   /** What was committed when a full or stalled disk last made us try. */
@@ -78,7 +79,6 @@ export class Succession {
   /** By then a new leader has heard the voters that are there. */
   #heardByMs = -Infinity
   #awaitsHeir = false
-  #awaitsOwnTerm = false
 
   constructor(options: SuccessionOptions) {
     this.#options = options
@@ -224,18 +224,26 @@ export class Succession {
 
   /** Decision 14. */
   ifTermIsNeeded(nowMs: number): void {
-    const { raft, watchdog, disk, pipeline } = this.#options
-    // While writes overlap there is no moment at which none is under way.
-    if (raft.needsOwnTerm !== this.#awaitsOwnTerm) {
-      this.#awaitsOwnTerm = !this.#awaitsOwnTerm
-      if (this.#awaitsOwnTerm) pipeline.pause()
-      else pipeline.resume()
-    }
+    const { raft, watchdog, disk } = this.#options
+    if (raft.needsOwnTerm) this.#drainAndSucceedItself(nowMs)
     watchdog.warnIfShortOfVotes(nowMs, raft.isShortOfVotes)
     const need = raft.needOfTerm
     if (need === undefined) return
     const why = `server ${need.voter} has lost entries, and votes again in a new term`
     this.#drainAndHandOver(disk.handoverPause, why, () => [raft.needOfTerm?.heir])
+  }
+
+  /** While writes overlap there is no moment at which none is under way, so new ones wait: as long as for a transfer at most. */
+  #drainAndSucceedItself(nowMs: number): void {
+    const { drain, pipeline, electionTimeoutMs, succeedItself } = this.#options
+    if (drain.isUnderWay || !this.#drainPause.isOver(nowMs)) return
+    this.#drainPause.begin(nowMs)
+    void drain.before(async () => {
+      pipeline.pause()
+      await within(electionTimeoutMs, this.#whenCommitted())
+      if (pipeline.lastIndex === undefined) succeedItself()
+      pipeline.resume()
+    })
   }
 
   /** Another disk may give `behind` what ours does not. */

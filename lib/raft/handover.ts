@@ -124,17 +124,17 @@ export function needOfTerm(core: Core): { readonly voter: ServerId; readonly hei
 
 /**
  * The same need of one who has no vote. The only voter has no heir, and keeps its term while it runs: that one could
- * not become the second voter, nor be recovered from. So it succeeds itself, at a moment when no answer is owed; the host sees to it
- * that one comes. At every tick, but the need is only looked for once in an election timeout: a member may say so for ever.
+ * not become the second voter, nor be recovered from.
  */
-export function succeedItself(core: Core, leadership: Leadership): void {
-  if (!leadership.needsOwnTerm && leadership.ticksSinceQuorumCheck > 0) return
-  leadership.needsOwnTerm =
-    isOnlyVoter(core.configuration, core.id) &&
-    !core.isDiskFull &&
-    leadership.promotion === undefined &&
-    leadership.others.values().some((one) => one.isForgetful && hasProof(leadership, one))
-  if (!leadership.needsOwnTerm || core.lastApplied !== core.log.lastIndex) return
+export function needsOwnTerm({ leadership, configuration, id, isDiskFull }: Core): boolean {
+  if (leadership === undefined || leadership.promotion !== undefined) return false
+  if (!isOnlyVoter(configuration, id) || isDiskFull) return false
+  return leadership.others.values().some((one) => one.isForgetful && hasProof(leadership, one))
+}
+
+/** Unless an answer is owed. */
+export function succeedItself(core: Core): void {
+  if (!needsOwnTerm(core) || core.lastApplied !== core.log.lastIndex) return
   becomeFollower(core, core.term)
   campaign(core)
 }

@@ -12,7 +12,7 @@ import { advancePromotion, tickPromotion } from './configuration-change.js'
 import { configurationByteLength, isOnlyVoter, majorityOf, voterCount } from './configuration.js'
 import type { Core, Peer } from './core.js'
 import { becomeFollower } from './follower.js'
-import { askAgainIfUnheard, continueTransfer, isLeaving, succeedItself, tickTransfer } from './handover.js'
+import { askAgainIfUnheard, continueTransfer, isLeaving, tickTransfer } from './handover.js'
 import { Leadership, leadershipOf } from './leadership.js'
 import type { Progress } from './progress.js'
 import {
@@ -87,8 +87,6 @@ export function tickLeader(core: Core): void {
       return
     }
   }
-  succeedItself(core, leadership)
-  if (core.leadership !== leadership) return
 
   for (const server of core.configuration.servers) {
     if (!getsEntries(core, leadership, server)) continue
@@ -125,7 +123,6 @@ export function nextTickOfLeader(core: Core): number {
     core.lastPersisted === core.log.lastIndex &&
     leadership.sharedIndex === Infinity &&
     reads.waiting.length + reads.confirming.length === 0 &&
-    !leadership.needsOwnTerm &&
     promotion === undefined &&
     transfer === undefined
   if (!isIdle) return 1

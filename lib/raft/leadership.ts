@@ -62,8 +62,6 @@ export class Leadership {
   /** A server was told to take over: it may do so whenever the message arrives. */
   hasAskedToTakeOver = false
   ticksSinceQuorumCheck = 0
-  /** See `succeedItself`. */
-  needsOwnTerm = false
   /** The commit index, taken every `lagTicksMax`: `due` so many `ticks` ago, `overdue` the time before. */
   lag = { due: 0, overdue: 0, ticks: 0 }
   /** A message may be due to somebody. */

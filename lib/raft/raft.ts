@@ -37,7 +37,17 @@ import {
 } from './follower.js'
 import { change, mustKeepVote, serverGone } from './configuration-change.js'
 import { isShortOfVotes } from './electors.js'
-import { abdicateIfDue, heir, isLeaving, needOfTerm, targetGone, targetUnreachable, transfer } from './handover.js'
+import {
+  abdicateIfDue,
+  heir,
+  isLeaving,
+  needOfTerm,
+  needsOwnTerm,
+  succeedItself,
+  targetGone,
+  targetUnreachable,
+  transfer,
+} from './handover.js'
 import {
   becomeLeader,
   handleAppendEntriesResult,
@@ -160,6 +170,9 @@ export class Raft {
         if (core.state !== 'leader') return undefined
         core.backoff.onSteppedDown(core.ticksSinceStart)
         becomeFollower(core, core.term)
+        return undefined
+      case 'succeedItself':
+        succeedItself(core)
         return undefined
       case 'applied':
         applied(core, event.index)
@@ -414,9 +427,9 @@ export class Raft {
   get needOfTerm(): ReturnType<typeof needOfTerm> {
     return needOfTerm(this.#core)
   }
-  /** The only voter: it elects itself anew at the first tick at which all is applied. */
+  /** The only voter: a member without a vote has lost entries, and waits for a later term. See `succeedItself` of the events. */
   get needsOwnTerm(): boolean {
-    return this.#core.leadership?.needsOwnTerm === true
+    return needsOwnTerm(this.#core)
   }
   /** Leader: somebody who takes entries has not said that it is one of ours. */
   get leadsC(): boolean {

@@ -176,6 +176,8 @@ export type RaftEvent =
   | { readonly type: 'load'; readonly isBusy: boolean }
   /** A leader becomes a follower without a successor, as when it hears no majority, and leaves the next election to the others. */
   | { readonly type: 'stepDown' }
+  /** The only voter elects itself anew, if `needsOwnTerm` and all is applied. */
+  | { readonly type: 'succeedItself' }
   | { readonly type: 'applied'; readonly index: Index }
   /** A local snapshot is on disk: the log may be trimmed, keeping `trailing` entries before it. It may come again, with fewer. */
   | { readonly type: 'snapshotTaken'; readonly snapshot: SnapshotDescription; readonly trailing: number }

@@ -384,6 +384,7 @@ export class Watch {
       case 'share':
       case 'tellCommit':
       case 'stepDown':
+      case 'succeedItself':
       case 'disk':
       case 'persistFailed':
       case 'snapshotFailed':

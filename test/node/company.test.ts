@@ -171,6 +171,26 @@ test.serial('it does not wait for writers who always overlap to stop: they wait 
   t.is(await withWriters(1, story, { isOnlyVoter: true, commitMs: 900 }), 1)
 })
 
+test.serial('nor does it cut a text of several statements, or a transaction, in half', async (t) => {
+  const story = async ({ node, client }: Scene): Promise<number> => {
+    const { term } = node.status
+    const endMs = performance.now() + timing.electionTimeoutMs
+    const repeat = async (act: () => Promise<unknown>): Promise<void> => {
+      while (performance.now() < endMs) await act()
+    }
+    const inTransaction = async (): Promise<void> => {
+      let attempts = 0
+      await client.transaction((tx) => tx.exec('INSERT INTO t VALUES (?)', [++attempts]).then(() => pause(300)))
+      t.is(attempts, 1)
+    }
+    const work = [repeat(() => client.exec('INSERT INTO t VALUES (1);'.repeat(5))), repeat(inTransaction)]
+    await client.add({ id: 2, address: addressOf(2), role: 'standby' })
+    await Promise.all(work)
+    return node.status.term - term
+  }
+  t.is(await withWriters(1, story, { isOnlyVoter: true, commitMs: 90 }), 1)
+})
+
 test.serial('nor does what fills an entry by itself wait, or anything when there is no room for others', (t) => {
   const lacksWriters = (bytes: number, { isShut = false } = {}): boolean => {
     const pipeline = new Pipeline(nodeLimits())

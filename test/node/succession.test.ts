@@ -64,6 +64,7 @@ function succeeding(cluster: Cluster, raft: Raft) {
     losesClients: () => false,
     keepsBreaking: () => false,
     stepDown: () => raft.step({ type: 'stepDown' }),
+    succeedItself: () => raft.step({ type: 'succeedItself' }),
     heartbeatMs: limits.heartbeatMs,
     electionTimeoutMs: electionTimeoutTicks,
     pipelineMsMax: 1,
@@ -114,7 +115,7 @@ test('a voter that has lost entries and does not get them back keeps no other fr
   t.is(cluster.raft(3n).forgotten, undefined)
 })
 
-test('a leader that could have no successor says so, and gets a new term as the only voter', (t) => {
+test('a leader that could have no successor says so, and gets a new term as the only voter', async (t) => {
   const well = afterLoss('1', '2', '3')
   well.run()
   t.deepEqual(well.warnings, [])
@@ -128,6 +129,8 @@ test('a leader that could have no successor says so, and gets a new term as the 
   for (const role of ['standby', 'voter'] as const)
     for (const id of [2n, 3n]) {
       raft.step({ type: 'change', request: 2, change: { type: 'assign', id, role } })
+      run()
+      await new Promise(setImmediate)
       run()
     }
   cluster.cut.add(raft.id)

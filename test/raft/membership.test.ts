@@ -451,7 +451,7 @@ test('who has lost entries can be removed, and does not become the second voter 
   const cluster = new Cluster(members('1', '2s'))
   const { leader } = cluster
   cluster.loseLog(2n)
-  cluster.tick(electionTimeoutTicks / 2) // later the only voter begins a new term for it
+  cluster.tick(electionTimeoutTicks / 2)
   t.is(assign(leader, 2n, 'voter'), 'tooFewVotes')
   t.is(ask(leader, { type: 'remove', id: 2n }), undefined)
 })

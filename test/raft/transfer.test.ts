@@ -358,7 +358,11 @@ test('the only voter begins the term that a standby which has lost entries waits
   const only = cluster.elect()
   const { term } = only
   cluster.loseLog(2n)
-  cluster.tick(4 * electionTimeoutTicks)
+  for (const isNeeded of [true, false]) {
+    cluster.tick(2 * electionTimeoutTicks)
+    t.is(only.needsOwnTerm, isNeeded)
+    cluster.step(only.id, { type: 'succeedItself' })
+  }
   t.is(cluster.raft(2n).forgotten, undefined)
   t.is(cluster.leader.term, term + 1)
   t.is(
@@ -371,17 +375,21 @@ test('but not while a write is under way, whose fate would be unknown, nor on a 
   const cluster = new Cluster(members('1', '2s'))
   const only = cluster.elect()
   const { term } = only
+  const termWhenAsked = (): number => {
+    cluster.tick(electionTimeoutTicks)
+    cluster.step(only.id, { type: 'succeedItself' })
+    cluster.tick(1)
+    return only.term
+  }
   cluster.loseLog(2n)
   cluster.step(only.id, { type: 'disk', isFull: true, isSlow: false, isStalled: false })
-  cluster.tick(2 * electionTimeoutTicks)
+  t.is(termWhenAsked(), term)
   cluster.get(only.id).isDiskStuck = true
   cluster.propose()
   cluster.step(only.id, { type: 'disk', isFull: false, isSlow: false, isStalled: false })
-  cluster.tick(2 * electionTimeoutTicks)
-  t.is(only.term, term)
+  t.is(termWhenAsked(), term)
   cluster.resumeDisk(only.id)
-  cluster.tick(electionTimeoutTicks)
-  t.is(only.term, term + 1)
+  t.is(termWhenAsked(), term + 1)
 })
 
 test('if the target is gone another one is asked, unless it was named or none is reached', (t) => {

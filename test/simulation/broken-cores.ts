@@ -82,6 +82,9 @@ class Wrapper implements RaftCore {
   get forgotten() {
     return this.inner.forgotten
   }
+  get needsOwnTerm() {
+    return this.inner.needsOwnTerm
+  }
 }
 
 /** Bends every Ready on its way out. */

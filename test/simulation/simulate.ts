@@ -323,6 +323,7 @@ class Cluster implements World {
     host.server.start()
     const tick = () => {
       host.server.step({ type: 'tick', now: this.#clockOf(host) })
+      if (host.server.raft?.needsOwnTerm === true) host.server.step({ type: 'succeedItself' })
       this.#laterFor(host, host.tickSteps, tick)
     }
     this.#laterFor(host, host.random.below(host.tickSteps), tick)

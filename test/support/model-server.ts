@@ -44,6 +44,7 @@ export type RaftCore = Pick<
   | 'hasCommittedInTerm'
   | 'leaseUntil'
   | 'forgotten'
+  | 'needsOwnTerm'
   | 'installingSnapshot'
   | 'cachedBytes'
   | 'termAt'
