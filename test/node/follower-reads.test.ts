@@ -156,7 +156,8 @@ test('a follower that is sent a snapshot ends its readers first', async (t) => {
   await writer.assign(2, 'spare')
   const { snapshotsTaken } = nodes[0]!.metrics()
   let n = 0
-  while (n < 20 || nodes[0]!.metrics().snapshotsTaken < snapshotsTaken + 2)
+  // One may have begun before, and the log is kept for it through the next two (decision 50).
+  while (n < 20 || nodes[0]!.metrics().snapshotsTaken < snapshotsTaken + 4)
     await writer.exec('UPDATE t SET n = ?', [++n])
   const installed = nodes[1]!.metrics().snapshotsInstalled
   await writer.assign(2, 'voter')
