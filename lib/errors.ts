@@ -181,6 +181,10 @@ export function errorFromWire(wire: number, message: string): DqliteError {
 export const doneInPart = (error: DqliteError): DqliteError =>
   new DqliteError(error.code, error.message, { cause: error, retry: 'unknown', wire: error.wire! })
 
+/** For work that a node gives up because it stops. */
+export const shuttingDown = (): DqliteError =>
+  new DqliteError('CLOSED', 'server is shutting down', { wire: errorKinds.SQLITE_ERROR.wire })
+
 /** Of whatever was thrown. */
 export function messageOf(error: unknown): string {
   try {

@@ -140,7 +140,7 @@ switch (job) {
   case 'test':
     await build()
     await all(installPrisma())
-    // Thousands of processes load the same modules: this saves a tenth of the time.
+    // Many processes load the same modules: this saves 5 to 10 % of the time.
     process.env.NODE_COMPILE_CACHE ??= at('build/compile-cache')
     // Many tests wait for processes of their own: twice as many files as processors keep these busy.
     node('node_modules/ava/entrypoints/cli.js', `--concurrency=${2 * availableParallelism()}`, ...args)

@@ -11,8 +11,12 @@ const wordBytes = 8
 const two32 = 2 ** 32
 /** A Buffer's own methods count in 31 bits: a dump is longer. */
 const bufferOffsetMax = 2 ** 31 - 1
-/** So many bytes are looked through in the time that it takes to call a search. */
+/** To call a search takes as long as to look through twice as many. */
 const shortTextBytesMax = 32
+/** V8 keeps so much within the object, for nothing: an id or a hash that the caller keeps does not keep 64 KiB of Node's pool. */
+const inlineBytesMax = 64
+/** Up to here memory of its own would make a row take half as long again. Node would put up to 32 KiB into its pool. */
+const pooledBytesMax = 4096
 
 /** Bytes from `n` up to the next whole word. */
 export const pad8 = (n: number): number => Math.ceil(n / wordBytes) * wordBytes
@@ -156,9 +160,20 @@ export class ByteReader {
 
   blob(): Uint8Array {
     const length = this.index()
-    const padded = pad8(length)
-    const at = this.#take(padded)
+    const at = this.#take(pad8(length))
     return this.#bytes.subarray(at, at + length)
+  }
+
+  /** For who keeps it: a view would keep the whole message alive. */
+  blobCopy(): Buffer {
+    const length = this.index()
+    const at = this.#take(pad8(length))
+    const isPooled = length > inlineBytesMax && length <= pooledBytesMax
+    const copy = isPooled ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length)
+    // To make a view takes longer than to copy a few bytes.
+    if (length <= inlineBytesMax) for (let i = 0; i < length; i++) copy[i] = this.#bytes[at + i]!
+    else copy.set(this.#bytes.subarray(at, at + length))
+    return copy
   }
 
   bytes(n: number): Uint8Array {

@@ -229,29 +229,11 @@ function readMarker(body: Uint8Array, reader: ByteReader): number | undefined {
 function readRow(body: Uint8Array, reader: ByteReader, columns: readonly string[], options: RowOptions): SqlValue[] {
   const header = reader.skip(rowHeaderBytes(columns.length))
   const row = new Array<SqlValue>(columns.length)
-  for (let i = 0; i < row.length; i++)
-    row[i] = readValue(body, reader, columnType(body, i, header), columns[i]!, options)
+  for (let i = 0; i < row.length; i++) row[i] = readValue(reader, columnType(body, i, header), columns[i]!, options)
   return row
 }
 
-/** V8 keeps so much within the object, for nothing: an id or a hash that the caller keeps does not keep 64 KiB of Node's pool. */
-const inlineBytesMax = 64
-/** Up to here memory of its own would make a row take half as long again. Node would put up to 32 KiB into its pool. */
-const pooledBytesMax = 4096
-
-/** A view would keep the whole message alive as long as the caller keeps one cell. */
-function readBlob(body: Uint8Array, reader: ByteReader): Buffer {
-  const length = reader.index()
-  const start = reader.skip(pad8(length))
-  const copy =
-    length > inlineBytesMax && length <= pooledBytesMax ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length)
-  // To make a view takes longer than to copy a few bytes.
-  if (length <= inlineBytesMax) for (let i = 0; i < length; i++) copy[i] = body[start + i]!
-  else copy.set(body.subarray(start, start + length))
-  return copy
-}
-
-function readValue(body: Uint8Array, reader: ByteReader, type: number, column: string, options: RowOptions): SqlValue {
+function readValue(reader: ByteReader, type: number, column: string, options: RowOptions): SqlValue {
   switch (type) {
     case valueTypes.integer:
       return options.integers === 'bigint' ? reader.i64() : safe(reader.roundedI64(), column)
@@ -260,7 +242,7 @@ function readValue(body: Uint8Array, reader: ByteReader, type: number, column: s
     case valueTypes.text:
       return reader.text()
     case valueTypes.blob:
-      return readBlob(body, reader)
+      return reader.blobCopy()
     case valueTypes.null:
       reader.skip(8)
       return null

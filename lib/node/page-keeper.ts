@@ -4,7 +4,7 @@
  * there, nor Raft.
  */
 import type { PageFile } from '../engine/page-file.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, shuttingDown } from '../errors.js'
 import type { OpenedDirectory } from '../storage/open.js'
 
 /** Stay in memory while the disk is full, beyond the limit; then nothing is applied or restored until there is room. */
@@ -62,7 +62,7 @@ export class PageKeeper {
         await this.whenRoom()
       }
       // The snapshot is stored, and the next start makes its pages anew: a stop would wait for gigabytes in vain.
-      if (this.#room.isClosed) throw new DqliteError('CLOSED', 'server is shutting down')
+      if (this.#room.isClosed) throw shuttingDown()
       yield piece
     }
   }

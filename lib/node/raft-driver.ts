@@ -9,7 +9,7 @@ import { strict as assert } from 'node:assert'
 import type { NodeName } from '../channels.js'
 import type { Position } from '../codec/client-protocol.js'
 import type { Database } from '../engine/database.js'
-import { DqliteError, errorKinds } from '../errors.js'
+import { DqliteError, shuttingDown } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
 import type { Transport } from '../network/transport.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
@@ -181,7 +181,7 @@ export class RaftDriver implements Replicator {
       disk: this.#disk,
       watchdog: this.#watchdog,
       loopHolds: this.#loopHolds,
-      isHeldUp: (id) => this.#sender!.isHeldUp(id),
+      isHeldUp: (id) => this.#sender!.heldUp.has(id),
       keepsBreaking: (id) => this.#transport!.keepsBreaking(id),
       losesClients: options.losesClients,
       stepDown: () => this.#step({ type: 'stepDown' }),
@@ -602,7 +602,7 @@ export class RaftDriver implements Replicator {
     this.#pipeline.hurry(Infinity)
     this.#proposer.appendIfDue()
     if (late.lostTicks > 0) this.#raft.step({ type: 'stoodStill', ticks: late.lostTicks })
-    for (const to of this.#sender!.heldUp) this.#raft.step({ type: 'sending', to })
+    for (const to of this.#sender!.heldUp.keys()) this.#raft.step({ type: 'sending', to })
     this.#count(ticks, now)
     this.#proposer.onTick(now)
     this.#snapshots.onTick(now)
@@ -873,6 +873,3 @@ const otherCluster = (dir: string): DqliteError =>
       'they need empty directories. If neither, the other leader may have lost the end of its log, or run on an older copy: stop that one, ' +
       'keep this directory, and start this member again',
   )
-
-const shuttingDown = (): DqliteError =>
-  new DqliteError('CLOSED', 'server is shutting down', { wire: errorKinds.SQLITE_ERROR.wire })

@@ -83,14 +83,9 @@ export class Sender {
     if (fast.length > 0) this.#options.transport.send(fast)
   }
 
-  /** All but signs of life to that member wait for something that is read or summed. */
-  isHeldUp(to: ServerId): boolean {
-    return this.#slowPeers.has(to)
-  }
-
-  /** All of these. */
-  get heldUp(): Iterable<ServerId> {
-    return this.#slowPeers.keys()
+  /** All but signs of life to these members wait for something that is read or summed. */
+  get heldUp(): Pick<ReadonlySet<ServerId>, 'has' | 'keys'> {
+    return this.#slowPeers
   }
 
   /** This member leads that term no more: what it had for its followers does not leave, also if it is still being read. */

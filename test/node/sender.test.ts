@@ -209,7 +209,7 @@ test('who leads no more sends nothing of that term that was being read, or waite
   await Promise.resolve()
   sender.dropBacklogs(1, 'all')
   sender.send(kept)
-  while (sender.isHeldUp(2n) || sender.isHeldUp(3n)) await new Promise(setImmediate)
+  while (sender.heldUp.has(2n) || sender.heldUp.has(3n)) await new Promise(setImmediate)
   t.deepEqual({ sent, snapshots, reads }, { sent: kept, snapshots: [], reads: [[1, 1]] })
 })
 
