@@ -140,36 +140,22 @@ test.serial('a transaction that has seen what is gathered does not wait for writ
 })
 
 test.serial(
-  'an only voter whose standby has lost entries does not begin a new term over writes that wait',
+  'an only voter that needs a new term does not wait for writers who always overlap: they wait for it',
   async (t) => {
     const story = async ({ node, client, write }: Scene): Promise<number> => {
-      await client.add({ id: 2, address: addressOf(2), role: 'standby' })
       const { term } = node.status
-      // Most of the time something waits, and nothing is under way.
-      for (const endMs = performance.now() + 3 * timing.electionTimeoutMs; performance.now() < endMs;)
-        await write(5, 20)
-      await pause(2 * timing.electionTimeoutMs)
-      return node.status.term - term
+      const endMs = performance.now() + 3 * timing.electionTimeoutMs
+      const writers = [0, 300, 600].map(async (lateMs) => {
+        await pause(lateMs)
+        while (performance.now() < endMs) await write(1)
+        return node.status.term - term
+      })
+      await client.add({ id: 2, address: addressOf(2), role: 'standby' })
+      return Math.min(...(await Promise.all(writers)))
     }
-    const options = { isOnlyVoter: true, commitMs: 90, groupCommitDelayMsMax: 100 }
-    t.is(await withWriters(5, story, options), 1)
+    t.is(await withWriters(1, story, { isOnlyVoter: true, commitMs: 900 }), 1)
   },
 )
-
-test.serial('it does not wait for writers who always overlap to stop: they wait for it', async (t) => {
-  const story = async ({ node, client, write }: Scene): Promise<number> => {
-    const { term } = node.status
-    const endMs = performance.now() + 3 * timing.electionTimeoutMs
-    const writers = [0, 300, 600].map(async (lateMs) => {
-      await pause(lateMs)
-      while (performance.now() < endMs) await write(1)
-      return node.status.term - term
-    })
-    await client.add({ id: 2, address: addressOf(2), role: 'standby' })
-    return Math.min(...(await Promise.all(writers)))
-  }
-  t.is(await withWriters(1, story, { isOnlyVoter: true, commitMs: 900 }), 1)
-})
 
 test.serial('nor does it cut a text of several statements, or a transaction, in half', async (t) => {
   const story = async ({ node, client }: Scene): Promise<number> => {

@@ -1,5 +1,6 @@
 // When a leader gives its office away, for a voter that has lost entries (decision 14) or for its disk, among cores over an instant network.
 import test from 'ava'
+import type { Database } from '../../lib/engine/database.js'
 import { DiskHealth } from '../../lib/node/disk-health.js'
 import { Drain } from '../../lib/node/drain.js'
 import { Pipeline } from '../../lib/node/pipeline.js'
@@ -35,6 +36,7 @@ function succeeding(cluster: Cluster, raft: Raft) {
   const warnings: string[] = []
   const limits = { slowDiskMs: 1, electionTimeoutMs: electionTimeoutTicks, heartbeatMs: 1 }
   const disk = new DiskHealth({ dir: '/data', room, limits, tickMs: 1, onWarning: () => {} })
+  const pipeline = new Pipeline({ pipelineEntriesMax: 2, pipelineBytesMax: 2, pipelineMsMax: 1 })
   const succession = new Succession({
     replicator: {
       id: raft.id,
@@ -49,7 +51,7 @@ function succeeding(cluster: Cluster, raft: Raft) {
       transfer: (to) => Promise.resolve(void raft.step({ type: 'transfer', request: 1, to })),
     },
     raft,
-    pipeline: new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 1, pipelineMsMax: 1 }),
+    pipeline,
     drain: new Drain(0),
     disk,
     loopHolds: { areConstant: false },
@@ -79,7 +81,7 @@ function succeeding(cluster: Cluster, raft: Raft) {
       cluster.tick()
     }
   }
-  return { cluster, raft, room, run, warnings }
+  return { cluster, raft, pipeline, room, run, warnings }
 }
 
 for (const [name, [begin, end]] of Object.entries(obstacles))
@@ -136,6 +138,18 @@ test('a leader that could have no successor says so, and gets a new term as the 
   cluster.cut.add(raft.id)
   run()
   t.not(cluster.leader.id, raft.id)
+})
+
+test('the only voter begins no new term over a write that is not committed in time, and lets the others go on', async (t) => {
+  const { raft, pipeline, run } = afterLoss('1', '2s')
+  const { term } = raft
+  // Not in the log yet: the core does not know of it.
+  pipeline.gather({} as Database, 1, raft.lastIndex)
+  run(1)
+  await new Promise(setImmediate)
+  t.true(pipeline.isFull)
+  await pipeline.whenRoom()
+  t.deepEqual([raft.term, raft.needsOwnTerm], [term, true])
 })
 
 test('no term is needed for what a voter had before its loss, whatever it answers first', (t) => {
