@@ -232,7 +232,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'leader.test.ts',
     },
     {
-      run: { seed: 1799064807, brief: true },
+      run: { seed: 1799064807, brief: true, without: ['stragglers'] },
       found: 'a member whose log failed at each write was started again and again, and won every election',
       pinnedBy: 'backoff.test.ts',
     },

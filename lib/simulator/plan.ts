@@ -15,8 +15,11 @@ export type Target = 'leader' | 'follower' | number
 
 export type DamagedZone = 'snapshot' | 'metadata' | 'closed segment' | 'open segment'
 
-/** `rush`: the seed of a crowd that comes at that moment; the fault waits until it is at work. */
-export type Fault = { readonly at: number; readonly rush?: number } & (
+/**
+ * `rush`: the seed of a crowd that comes at that moment; the fault waits until it is at work. `ambush`: it waits for the next
+ * snapshot that is sent, and then for so many events of the receiver.
+ */
+export type Fault = { readonly at: number; readonly rush?: number; readonly ambush?: number } & (
   | { readonly kind: 'crash'; readonly target: Target; readonly forMs: number }
   | { readonly kind: 'power loss'; readonly target: Target; readonly forMs: number }
   | { readonly kind: 'power loss of all'; readonly forMs: number }
@@ -138,6 +141,7 @@ export const habits = [
   'shortage',
   'direct',
   'busy',
+  'stragglers',
 ] as const
 export type Habit = (typeof habits)[number]
 
@@ -145,6 +149,8 @@ export type Habit = (typeof habits)[number]
 export const pagingSeedMin = 100_000_000
 /** The same for crowds, most ailments, shortage, direct requests, and busy loops. */
 export const laterSeedMin = 200_000_000
+/** And for stragglers. */
+export const stragglerSeedMin = 300_000_000
 
 const target = (random: Random): Target =>
   random.pick<Target>(['leader', 'leader', 'follower', 'follower', random.below(7)])
@@ -327,6 +333,8 @@ export function drawPlan(
   const staysBusy = isBusy && loops.chance(0.3) && ({ how: 'busy' } as const)
   // The short one is no longer than a turn of that loop, and so forbids every snapshot from there.
   for (const own of staysBusy ? limits : []) own.installSnapshotTimeoutMs = 30_000
+  const straggling = random.fork()
+  const hasStragglers = straggling.chance(0.1) && seed >= stragglerSeedMin && !without.has('stragglers')
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -344,7 +352,7 @@ export function drawPlan(
   )
     list.push(drawFault(faults.fork(), damage && faults.chance(0.15) ? 'damage' : faults.pick(kinds), at))
   const comparesRivals = rivals.chance(0.3) && !without.has('rivals')
-  return {
+  const plan: Plan = {
     seed,
     members,
     safetyMs,
@@ -367,6 +375,7 @@ export function drawPlan(
     thinkMs: load.pick([200, 1000, 3000, 3000]),
     keys: load.pick([1, 3, 8]),
     transactions: without.has('transactions') ? 0 : load.pick([0, 0.2, 0.5]),
+    // Below 64 KiB: a longer value would move its statement to a real thread.
     padBytes: without.has('padding') ? 0 : load.pick([0, 0, 2000, 60_000]),
     comparesRivals,
     readConsistency: comparesRivals && rivals.chance(0.3) ? 'readIndex' : 'lease',
@@ -391,6 +400,7 @@ export function drawPlan(
       ...Array.from({ length: isBusy ? 4 : 0 }, () => drawFault(loops, 'busy loop', loops.below(safetyMs))),
     ],
   }
+  return hasStragglers ? withStragglers(plan, straggling) : plan
 }
 
 /** The same run among apps. They ask each other as clients do, without checksums; and have ailments of their own. */
@@ -420,6 +430,36 @@ function drawRush(random: Random, safetyMs: number): Fault {
   const kinds = random.chance(0.3) ? (['transfer', 'restart'] as const) : faultKinds.filter((kind) => kind !== 'damage')
   const fault = { ...drawFault(random, random.pick(kinds), random.below(safetyMs)), rush: random.below(2 ** 32) }
   return 'target' in fault && random.chance(0.6) ? { ...fault, target: 'leader' } : fault
+}
+
+/** See `changeMembers` of the cluster. */
+const newcomerChange = 4
+/** About what it takes to receive, store and install a snapshot here. */
+const ambushEventsMax = 60
+
+/**
+ * Followers are away, or members are new, and something happens when they are sent what they have missed. They miss enough for a
+ * snapshot only if writes are many and links are quick; so the run is a short one.
+ */
+function withStragglers(plan: Plan, random: Random): Plan {
+  const safetyMs = Math.min(plan.safetyMs, 15_000)
+  const kinds = faultKinds.filter((kind) => kind !== 'damage')
+  const faults = [...plan.faults]
+  for (let at = random.between(1000, 2000); at < safetyMs; at += random.between(2000, 5000))
+    faults.push(
+      random.chance(0.3)
+        ? { at, kind: 'membership', change: newcomerChange }
+        : { at, kind: 'crash', target: 'follower', forMs: random.between(500, 2000) },
+      { ...drawFault(random, random.pick(kinds), at), ambush: random.below(ambushEventsMax) },
+    )
+  return {
+    ...plan,
+    safetyMs,
+    limits: plan.limits.map((own) => ({ ...own, snapshotThreshold: 4, snapshotTrailing: 4 })),
+    network: { ...plan.network, latencyMinMs: 0.3, latencyMaxMs: random.pick([0.4, 1, 6]) },
+    thinkMs: 50,
+    faults,
+  }
 }
 
 const drawAbsence = (random: Random): Absence => ({

@@ -9,6 +9,7 @@ import { DqliteError } from '../errors.js'
 import { clientOptions, nodeLimits } from '../options.js'
 import { Node } from '../node/node.js'
 import { isNoRoom } from '../storage/disk.js'
+import { Ambushes } from './ambushes.js'
 import { checkBounds } from './bounds.js'
 import { Calm, type Served } from './calm.js'
 import { callersMax, Crowd, crowdDatabases } from './crowd.js'
@@ -41,6 +42,10 @@ export class Cluster implements Served {
   readonly machines: Machine[] = []
   readonly operations: Operations
   readonly #faults = new Faults(this)
+  readonly #ambushes = new Ambushes(this.machines, (fault) => {
+    if (this.machines.some(({ raft }) => raft?.installingSnapshot !== undefined)) this.watch.counts.faultsInInstalls++
+    this.later(0, () => this.#strike(fault))
+  })
   readonly #calm = new Calm(this)
   readonly #crowd: Crowd
   readonly #sent: SentMessages
@@ -75,6 +80,7 @@ export class Cluster implements Served {
       this.#pageFiles.get(ran)?.look()
       const { elections } = this.watch.counts
       this.watch.look(machine)
+      this.#ambushes.afterEvent(machine)
       if (plan.comparesRivals && this.watch.counts.elections > elections) this.#onElected(machine)
     }
     for (let number = 0; number < plan.members; number++) this.#addMachine(number)
@@ -427,11 +433,14 @@ export class Cluster implements Served {
 
   #crowdClients: { readonly process: Process; readonly clients: readonly Client[] } | undefined
 
+  #strike(fault: Fault): void {
+    if (!this.#isCalm) this.#faults.inflict(fault)
+  }
+
   #inflict(fault: Fault): void {
-    const strike = (): void => {
-      if (!this.#isCalm) this.#faults.inflict(fault)
-    }
-    const { rush } = fault
+    const strike = (): void => this.#strike(fault)
+    const { rush, ambush } = fault
+    if (ambush !== undefined) return this.#ambushes.lay(fault, ambush)
     if (rush === undefined) return strike()
     if (this.#crowdClients === undefined) {
       const process = this.#process('crowd')

@@ -131,6 +131,8 @@ export type Counts = {
   truncations: number
   snapshotsTaken: number
   snapshotsInstalled: number
+  /** Faults that had waited for a snapshot, and came while its receiver was installing it. */
+  faultsInInstalls: number
   digests: number
   acknowledged: number
   restarts: number
@@ -178,6 +180,7 @@ export class Watch {
     truncations: 0,
     snapshotsTaken: 0,
     snapshotsInstalled: 0,
+    faultsInInstalls: 0,
     digests: 0,
     acknowledged: 0,
     restarts: 0,

@@ -19,6 +19,7 @@ const page = path.join(root, 'docs/mutants.md')
 const triesMax: Readonly<Record<Tool, number>> = {
   sim: 600,
   paging: 600,
+  stragglers: 3000,
   damage: 100,
   crowds: 600,
   addon: 600,

@@ -9,6 +9,7 @@ import type { Profile } from '../simulation/swarm.js'
 export const tools = [
   'sim',
   'paging',
+  'stragglers',
   'damage',
   'crowds',
   'addon',
@@ -293,6 +294,14 @@ const planted: readonly PlantedFault[] = [
     by: '',
     tool: 'sim',
     notices: /entries follow the end of the log/,
+  },
+  {
+    name: 'drops its log before the snapshot that replaces it is in place',
+    file: 'node/snapshot-keeper.ts',
+    replace: 'await received.install()',
+    by: 'await directory.log.reset(index + 1); await received.install()',
+    tool: 'stragglers',
+    notices: lost,
   },
   {
     name: 'compacts its log up to its end',

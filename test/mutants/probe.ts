@@ -7,8 +7,8 @@ import { spawnSync } from 'node:child_process'
 import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
-import { laterSeedMin, pagingSeedMin } from '../../lib/simulator/plan.js'
-import { simulateNodes } from '../../lib/simulator/simulate.js'
+import { laterSeedMin, pagingSeedMin, stragglerSeedMin } from '../../lib/simulator/plan.js'
+import { planOf, simulateNodes } from '../../lib/simulator/simulate.js'
 import { simulate } from '../simulation/simulate.js'
 import { profiles, type Profile } from '../simulation/swarm.js'
 import type { Tool } from './planted.js'
@@ -31,6 +31,13 @@ const probes: Readonly<Record<Tool, Probe>> = {
   sim: { from: [174, 136, 22, 84, 228, 504439], run: (seed) => simulateNodes({ seed }) },
   /** The same, among the seeds of which some have pages on disk. */
   paging: { run: (seed) => simulateNodes({ seed: pagingSeedMin + seed }) },
+  /** The same, only those seeds in which faults wait for snapshots. */
+  stragglers: {
+    run: (seed) => {
+      const run = { seed: stragglerSeedMin + seed }
+      return planOf(run).faults.some(({ ambush }) => ambush !== undefined) && simulateNodes(run)
+    },
+  },
   /** The same, with disks that lose and spoil files. */
   damage: { run: (seed) => simulateNodes({ seed, damage: true }) },
   /** The same, with many callers at once. */

@@ -12,7 +12,7 @@ import { pathOf, plantedFaults } from '../mutants/planted.js'
 import { pageFileOf } from '../support/page-file.js'
 import { tuneCollector } from '../../lib/simulator/collector.js'
 import { crashPlan, enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
-import { drawPlan, faultKinds, habits, pagingSeedMin } from '../../lib/simulator/plan.js'
+import { drawPlan, faultKinds, habits, pagingSeedMin, stragglerSeedMin } from '../../lib/simulator/plan.js'
 import { pastFailures } from '../../lib/simulator/past-failures.js'
 import { commandOf, planOf, simulateNodes, type RunOptions } from '../../lib/simulator/simulate.js'
 import { Cluster } from '../../lib/simulator/simulated-cluster.js'
@@ -54,6 +54,7 @@ test.serial(`no schedule among ${seedCount} seeds breaks a promise of whole node
   // And only still higher ones these; see crowd.test.ts.
   delete totals['callsOfCrowds']
   delete totals['directRequests']
+  delete totals['faultsInInstalls']
   // See apps.test.ts.
   delete totals['rolesSettled']
   for (const [name, count] of Object.entries(totals)) t.true(count > 0, `the seeds never saw any of: ${name}`)
@@ -92,6 +93,14 @@ test.serial('in some of those the disk is full for so long that a member waits f
   for (const seed of [450, 162, 572, 503].map((n) => pagingSeedMin + n))
     overflows ||= (await simulateNodes({ seed, brief: true })).counts.pageOverflows
   t.true(overflows > 0, 'none of these seeds overflows any more')
+})
+
+test.serial('in some seeds faults wait for a snapshot, and meet its receiver while it installs that', async (t) => {
+  const runs = Array.from({ length: 300 }, (_, i) => ({ seed: stragglerSeedMin + i, brief: true }))
+  let faults = 0
+  for (const run of runs.filter((run) => planOf(run).faults.some(({ ambush }) => ambush !== undefined)))
+    faults ||= (await simulateNodes(run)).counts.faultsInInstalls
+  t.true(faults > 0)
 })
 
 test('a brief run has a sixth of the time for more than a quarter of the faults, and says how it is repeated', (t) => {
