@@ -193,7 +193,7 @@ int VfsMethods::Open(sqlite3_vfs* methods, sqlite3_filename name, sqlite3_file* 
   if (!is_wal && ((flags & SQLITE_OPEN_MAIN_DB) == 0 || self->connecting_ == nullptr)) return SQLITE_CANTOPEN;
   std::shared_ptr<Database> database = self->FindDatabase(path);
   if (database == nullptr) return SQLITE_CANTOPEN;
-  new (file) File{{&kFileMethods}, std::move(database), is_wal, 0, false, false, TooBig::kNo, 0, 0, nullptr};
+  new (file) File{{&kFileMethods}, std::move(database), is_wal, 0, false, false, TooBig::kNo, 0, 0, 0, nullptr};
   if (out_flags != nullptr) *out_flags = flags;
   return SQLITE_OK;
 }

@@ -123,6 +123,37 @@ TEST(WhatNoReaderSeesIsFreedHoweverLongTheLogIs) {
   CHECK(Query(*reader, "SELECT sum(a) FROM t") == "0\n");
 }
 
+TEST_ON_BOTH_STORES(WhatADatabaseHasLostIsFreedBesideReadersThatAlwaysOverlap) {
+  TestNode node;
+  auto writer = node.Connect();
+  auto early = node.Connect();
+  auto late = node.Connect();
+  const auto write = [&](const std::string& sql) {
+    CHECK(Exec(*writer, sql).empty());
+    CHECK(node->Publish(node->speculative()));
+    return node->Checkpoint();
+  };
+  const std::string fill = "INSERT INTO t SELECT randomblob(3000) FROM (" + Big(500) + ")";
+  const std::string sum = "SELECT sum(length(hex(v)) = 6000) FROM t";
+  CHECK(write("CREATE TABLE t(v); CREATE TABLE u(v); " + fill));
+  const std::string before = node.Image();
+  auto image = std::make_unique<vfs::Image>(node.slot()->database);
+  CHECK(Exec(*early, "BEGIN").empty() && Query(*early, "SELECT count(*) FROM u") == "0\n");
+  CHECK(!write("DELETE FROM t WHERE rowid > 10; VACUUM"));
+  CHECK(Exec(*late, "BEGIN").empty() && Query(*late, "SELECT count(*) FROM u") == "0\n");
+  CHECK(!node->Checkpoint());
+  CHECK(Query(*early, sum) == "500\n" && Exec(*early, "COMMIT").empty());
+  CHECK(!node->Checkpoint());
+  std::string content(before.size(), '\0');
+  image->Read(reinterpret_cast<uint8_t*>(content.data()), content.size());
+  CHECK(content == before);
+  image.reset();
+  CHECK(!node->Checkpoint() && node->LivePages() < 30);
+  CHECK(!write(fill));
+  CHECK(Query(*late, sum) == "10\n" && Query(*late, "PRAGMA integrity_check") == "ok\n");
+  CHECK(Query(*writer, sum) == "510\n" && Query(*writer, "PRAGMA integrity_check") == "ok\n");
+}
+
 // A worker that compiles reads the schema whenever it likes, also as the loop ends a commit.
 TEST(AReaderThatBeginsAsACommitEndsKeepsItsPages) {
   TestNode node;

@@ -67,6 +67,7 @@ struct File {
   // Ends of the two views when it began to read: what it looks at is one of them.
   uint32_t pub_frame;
   uint32_t spec_frame;
+  uint32_t pub_pages;  // the size of the database at pub_frame
   const bool* reads_only;  // Vfs::RefuseWritesWhile
 };
 
@@ -263,8 +264,9 @@ class Database {
   bool IsLogUnread() const;
   // Frame `frame` is about to replace `before` as the image of a main page. True: an open image has it now.
   bool KeepForImages(uint32_t page_number, PageRef before, uint32_t frame);
-  // Main pages behind the end of the database go: to the open images that have yet to read them, else to FreeUnused.
-  void CutMainPages();
+  // Main pages behind so many go: to the open images that have yet to read them, else to FreeUnused.
+  void CutMainPages(uint32_t pages);
+  uint32_t MainPagesInUse() const;
   void LetGo(KeptPages* kept, uint32_t page_number);
   uint32_t Backfillable() const;         // the log up to here is older than what any reader may look for in the main pages
   void PageOut(uint32_t frames_max);

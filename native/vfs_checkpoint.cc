@@ -39,13 +39,21 @@ bool Database::KeepForImages(uint32_t page_number, PageRef before, uint32_t fram
   return is_kept;
 }
 
-void Database::CutMainPages() {
-  for (uint32_t number = main_pages_; number > spec_.pages && !open_images_.empty(); number--) {
+// What a later view has beyond the size of a published one was written since, and is found in the log.
+uint32_t Database::MainPagesInUse() const {
+  uint32_t pages = pub_.pages;
+  for (const File* reader : readers_) pages = std::max(pages, reader->pub_pages);
+  for (const Image* image : open_images_) pages = std::max(pages, image->pages_);
+  return pages;
+}
+
+void Database::CutMainPages(uint32_t pages) {
+  for (uint32_t number = main_pages_; number > pages && !open_images_.empty(); number--) {
     const PageRef ref = main_.Get(number);
     if (ref != kNoPage && KeepForImages(number, ref, UINT32_MAX)) main_.Set(number, kNoPage);
   }
-  main_.CutAbove(spec_.pages, &unused_);
-  main_pages_ = spec_.pages;
+  main_.CutAbove(pages, &unused_);
+  main_pages_ = pages;
 }
 
 void Database::LetGo(KeptPages* kept, uint32_t page_number) {
@@ -175,6 +183,8 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   if (!reaches) return Progress::kMore;
   if (!captured_.empty() || !IsLogUnread() || exclusive_[wal::kWriteLock] != nullptr) {
     FreeUnseen(frames_max);
+    // Readers that overlap may never let the log begin again.
+    if (const uint32_t pages = MainPagesInUse(); pages < main_pages_) CutMainPages(pages);
     return IsLogUnread() ? Progress::kSpeculative : Progress::kReaders;
   }
   assert(std::memcmp(&pub_, &spec_, sizeof pub_) == 0);
@@ -187,7 +197,7 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   newest_ = {};
   frames_.clear();
   if (frames_.capacity() > 16 * wal::kRegionFrames) frames_.shrink_to_fit();
-  CutMainPages();
+  CutMainPages(spec_.pages);
   IndexHeader header = spec_;
   header.max_frame = 0;
   header.change++;

@@ -194,6 +194,7 @@ int Database::Lock(File* file, int first, int count, int flags) {
     // SQLite looks at the header again after the lock, and gives up if it is another one: it reads SPEC as it is now, or
     // PUB as it is now, if it was asked to (Statement::Begin, on the loop, where PUB cannot move meanwhile).
     file->pub_frame = pub_.max_frame;
+    file->pub_pages = pub_.pages;
     // Not spec_, which another thread's commit reaches only when it unlocks.
     file->spec_frame = __atomic_load_n(&Headers()[0].max_frame, __ATOMIC_RELAXED);
     readers_.push_back(file);

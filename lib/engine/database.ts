@@ -558,6 +558,7 @@ export class Database {
     this.#isAmidPaging = this.outrunsPageFile && !this.#isHalfApplied
     if (progress !== 'done') {
       if (this.#isAmidPaging) this.#checkpointIfDue(progress)
+      if (this.#hasShrunk()) this.#startFreeing()
       return progress
     }
     this.#pagesKept = this.#native.pages()

@@ -87,6 +87,31 @@ test('a database that has shrunk gives its pages back without waiting for more f
   t.true(imageOf(leader).equals(imageOf(follower)))
 })
 
+test('so it does beside readers that always overlap, and never let the log begin again', async (t) => {
+  const { leader, follower, close } = nodes()
+  t.teardown(close)
+  const connection = leader.connect()
+  exec(connection, `CREATE TABLE t(v); INSERT INTO t SELECT zeroblob(3500) FROM (${rows(2000)})`)
+  replicate(leader, follower)
+  const beginReading = () => {
+    const reader = follower.connect()
+    exec(reader, 'BEGIN')
+    query(reader, 'SELECT 1 FROM t LIMIT 1')
+    return reader
+  }
+  const early = beginReading()
+  exec(connection, 'DELETE FROM t; VACUUM')
+  replicate(leader, follower)
+  beginReading()
+  exec(early, 'COMMIT')
+  exec(connection, 'INSERT INTO t VALUES(1)')
+  replicate(leader, follower)
+  for (let turn = 0; turn < 10; turn++) await new Promise(setImmediate)
+  t.true(follower.walFrames > 0)
+  t.true(follower.livePages < 10, `${follower.livePages} pages`)
+  t.true(imageOf(leader).equals(imageOf(follower)))
+})
+
 test('only a database at rest is tidied, also one that has shrunk beside a reader', async (t) => {
   const { leader, follower, close } = nodes()
   t.teardown(close)
