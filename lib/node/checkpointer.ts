@@ -29,7 +29,13 @@ interface LaneOfWriters {
 const drainFactor = 16
 
 /**
- * At `walFramesMax` everybody waits for so long, or so many parts of a checkpoint. Then they go on, and it is tried again: a
+ * At `walFramesMax` new requests first wait for so long that those under way may end by themselves: short ones keep the log from
+ * beginning again just as well as a long one, if they always overlap.
+ */
+const graceMsMax = 500
+
+/**
+ * After that everybody waits for so long, or so many parts of a checkpoint. Then they go on, and it is tried again: a
  * reader may be in a step that cannot be interrupted, and one of an hour leaves hundreds of parts.
  */
 const restartMsMax = 250
@@ -40,12 +46,16 @@ const restartTurnsMin = 3
 export class Checkpointer {
   /** See `restartLog`. Never rejects. */
   restarting: Promise<void> | undefined
+  /** The second part of that, in which no writer is admitted. */
+  isEndingReaders = false
 
   readonly #lane: LaneOfWriters
   readonly #limits: CheckpointLimits
   #framesEstimate: number
   #checkpointAt: number
   #drainsForCheckpoint = false
+  /** One that cannot be interrupted has outlasted the last restart: it would cost the grace again and again. */
+  #isReaderStuck = false
   #awaitedBacklog: Promise<void> | undefined
 
   constructor(lane: LaneOfWriters, limits: CheckpointLimits) {
@@ -94,7 +104,7 @@ export class Checkpointer {
         this.#checkpointAt = frames + Math.min(this.#limits.checkpointFrames, framesPerCheckpointPart)
         if (frames < this.#limits.walFramesMax) return true
         this.restartLog()
-        return false
+        return !this.isEndingReaders
       case 'speculative':
         if (frames < this.#limits.checkpointFrames * drainFactor) {
           this.#checkpointAt = frames + this.#limits.checkpointFrames
@@ -109,21 +119,26 @@ export class Checkpointer {
   }
 
   /**
-   * The WAL has reached its limit, and readers are in its way: they are ended. Until it has begun again neither writers nor
-   * requests begin, or each query that is ended might be followed by another before the next checkpoint, for ever.
+   * The WAL has reached its limit, and readers are in its way: they have a moment to end, in which transactions that are open may
+   * still write, and then they are ended. Until it has begun again no requests begin outside of those, or each query that
+   * ends might be followed by another before the next checkpoint, for ever.
    */
   restartLog(): void {
     this.restarting ??= this.#restartLog()
       .catch(this.#lane.onInternalError)
       .finally(() => {
         this.restarting = undefined
+        this.isEndingReaders = false
         this.#lane.advance()
       })
   }
 
   async #restartLog(): Promise<void> {
-    const endMs = performance.now() + restartMsMax
     for (const handle of this.#lane.handles) handle.reclaimTransactions()
+    if (!this.#isReaderStuck) await this.#giveGrace()
+    if (!this.#isAtLimit) return
+    this.isEndingReaders = true
+    const endMs = performance.now() + restartMsMax
     // In a turn of its own: a request that ends hands the turn on.
     await new Promise(setImmediate)
     let progress: CheckpointProgress | undefined
@@ -135,8 +150,25 @@ export class Checkpointer {
       if (turns >= restartTurnsMin && performance.now() > endMs) break
       await new Promise((resolve) => (progress === 'more' ? setImmediate(resolve) : setTimeout(resolve, 1)))
     }
+    this.#isReaderStuck = progress === 'readers'
     // Only a slow commit is in the way. Writers wait for it, or the next readers would be ended in vain, too.
-    if (progress === 'speculative') this.#checkpointAt = Math.min(this.#checkpointAt, this.#framesEstimate)
+    if (progress === 'speculative') this.#checkpointAt = 0
+  }
+
+  get #isAtLimit(): boolean {
+    return this.#lane.database.walFrames >= this.#limits.walFramesMax
+  }
+
+  async #giveGrace(): Promise<void> {
+    const { database, handles } = this.#lane
+    const endMs = performance.now() + graceMsMax
+    while (performance.now() < endMs) {
+      await new Promise((resolve) => setTimeout(resolve, 1))
+      if (handles.size === 0 || !this.#isAtLimit) return
+      const progress = database.checkpoint()
+      if (progress === 'done') return this.#onLogEmpty()
+      if (progress === 'speculative') return
+    }
   }
 
   /** Whatever the WAL has: it may have been emptied into that queue. Writers go on at once, before checkpoints fill it again. */
@@ -149,6 +181,7 @@ export class Checkpointer {
 
   #onLogEmpty(): void {
     this.#framesEstimate = 0
+    this.#isReaderStuck = false
     this.#checkpointAt = this.#limits.checkpointFrames
   }
 

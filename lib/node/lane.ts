@@ -215,7 +215,7 @@ export class Lane {
   readonly takeWrite = (): Index => {
     const { replicator, database } = this
     if (this.#queue.size > 0 || replicator.needsBarrier || this.#outOfRoom !== undefined) return 0
-    if (!this.#admits()) return 0
+    if (this.checkpointer.restarting !== undefined || !this.#admits()) return 0
     const announced = database.runWrite()
     if (announced === 0) return 0
     const index = replicator.propose(database, announced)
@@ -274,7 +274,7 @@ export class Lane {
   /** May a new writer start now? If not for a reason of our own, `advance` is called when it is gone. */
   #admits(): boolean {
     if (this.holder !== undefined || this.#reservation.isTaken) return false
-    if (this.#isVoid || this.checkpointer.restarting !== undefined) return false
+    if (this.#isVoid || this.checkpointer.isEndingReaders) return false
     if (!this.replicator.isLeader) {
       if (this.#mayLead()) this.#waitForHandover()
       else this.refuseQueued()

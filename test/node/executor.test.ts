@@ -937,7 +937,7 @@ test('answers wait for the writes of clients that have all left', async (t) => {
   t.is(await answer, lost)
 })
 
-test('the only writer in the queue may be the reader that is ended for the WAL', async (t) => {
+test('the only writer in the queue may be the reader that is in the way of the WAL', async (t) => {
   const server = await startServer({ checkpointFrames: 100, walFramesMax: 1024 })
   t.teardown(() => server.close())
   server.replicator.pipelineEntriesMax = 1
@@ -948,7 +948,8 @@ test('the only writer in the queue may be the reader that is ended for the WAL',
   reader!.requestExec('INSERT INTO t VALUES(1)')
   await until(() => server.executor.writersQueued === 1)
   await writer!.exec('COMMIT')
-  t.regex(await reader!.answer(), /^9 interrupted/)
+  t.is(await reader!.answer(), '517 database is locked')
+  t.regex(await writer!.exec('INSERT INTO t VALUES(2)'), /^1501\/1$/)
   t.deepEqual(server.internalErrors, [])
 })
 

@@ -166,39 +166,65 @@ async function startWithReader(t: ExecutionContext) {
   return { server, writer, reader }
 }
 
-test.serial('so it does where each turn of the loop takes longer than anybody is to wait for that', async (t) => {
+test.serial('readers that end soon by themselves are not ended, nor one that goes on to write', async (t) => {
   const { server, writer, reader } = await startWithReader(t)
+  const [late, next] = [await WireClient.open(server), await WireClient.open(server)]
   await writer.exec(beyondLimit)
-  const now = performance.now.bind(performance)
-  let lateMs = 0
-  performance.now = () => now() + lateMs
+  await late.exec('BEGIN; SELECT count(*) FROM a')
+  // However slow this machine is, the moment that they have does not pass.
+  const nowMs = performance.now()
+  performance.now = () => nowMs
   t.teardown(() => void Reflect.deleteProperty(performance, 'now'))
-  writer.requestExec('INSERT INTO a VALUES(1)')
-  const { lane } = server.executor.open('test')
-  const checkpoint = lane.database.checkpoint.bind(lane.database)
-  lane.database.checkpoint = () => {
-    process.nextTick(() => (lateMs += 300))
-    return checkpoint()
-  }
-  t.is(await writer.answer(), '2/1')
-  t.regex(await reader.exec('COMMIT'), ended)
-  t.true(lane.database.walFrames < 1000)
+  t.is(await late.exec('INSERT INTO a VALUES(1)'), '2/1')
+  t.not(server.executor.open('test').lane.checkpointer.restarting, undefined)
+  const waiting = next.exec('BEGIN; SELECT count(*) FROM a')
+  t.is(await late.exec('COMMIT'), '2/1')
+  t.is(await reader.value('SELECT count(*) FROM a'), 0)
+  t.notRegex(await reader.exec('COMMIT'), ended)
+  await waiting
+  t.is(database(server).walFrames, 0)
+  t.is(await next.value('SELECT count(*) FROM a'), 2)
 })
+
+test.serial(
+  'the log begins again also where each turn of the loop takes longer than anybody is to wait for that',
+  async (t) => {
+    const { server, writer, reader } = await startWithReader(t)
+    await writer.exec(beyondLimit)
+    const now = performance.now.bind(performance)
+    let lateMs = 0
+    performance.now = () => now() + lateMs
+    t.teardown(() => void Reflect.deleteProperty(performance, 'now'))
+    writer.requestExec('INSERT INTO a VALUES(1)')
+    const { lane } = server.executor.open('test')
+    const checkpoint = lane.database.checkpoint.bind(lane.database)
+    lane.database.checkpoint = () => {
+      process.nextTick(() => (lateMs += 300))
+      return checkpoint()
+    }
+    t.is(await writer.answer(), '2/1')
+    await lane.checkpointer.restarting
+    t.regex(await reader.exec('COMMIT'), ended)
+    t.true(lane.database.walFrames < 1000)
+  },
+)
 
 test('so it does where a commit takes longer: queries go on meanwhile, writers do not', async (t) => {
   const { server, writer, reader } = await startWithReader(t)
-  const next = await WireClient.open(server)
+  const [last, next] = [await WireClient.open(server), await WireClient.open(server)]
   server.replicator.auto = false
   writer.requestExec(beyondLimit)
   await until(() => server.replicator.holds === 1)
   const { lane } = server.executor.open('test')
-  next.requestExec('INSERT INTO a VALUES(1)')
+  last.requestExec('INSERT INTO a VALUES(1)')
+  await until(() => lane.checkpointer.restarting !== undefined)
+  next.requestExec('INSERT INTO a VALUES(2)')
   await until(() => lane.wantedAtMs > 0 && lane.checkpointer.restarting === undefined)
   t.regex(await reader.exec('COMMIT'), ended)
   t.is(await reader.value('SELECT 1'), 1)
   server.replicator.auto = true
   server.replicator.commit()
-  t.is(await next.answer(), '2/1')
+  t.is(await next.answer(), '3/1')
   t.true(lane.database.walFrames < 1000)
 })
 
