@@ -6,7 +6,7 @@
  * requests none comes. Where the process is the node's alone (`dqlite serve`) they are collected before they are so many.
  *
  * The allocator keeps what large transactions, scans and VACUUM have freed, up to a sixth of the process; giving it back takes
- * milliseconds in which the allocator is locked, so it waits for a moment with next to no writes.
+ * milliseconds in which the allocator is locked, so it waits for a moment with far fewer writes than there were.
  */
 
 /** So much has passed through when the young buffers are collected: with 64 writers several times a second. */
@@ -27,6 +27,8 @@ const connectionBytes = 150 * 1024
 /** Quiet is a time of this length with less than so much: a daemon may write a row every second for years. */
 const quietMs = 1000
 const quietBytes = 64 * 1024
+/** Or with so many times less than the busiest one since: it may as well write a hundred. */
+const quietFactor = 8
 
 let collector: NodeJS.GCFunction | undefined
 
@@ -44,6 +46,8 @@ export class Reclaimer {
   #young = 0
   #moved = 0
   #movedAtLook = 0
+  /** The most that has moved at once, or between two looks. */
+  #burstBytes = 0
   #connections = 0
   #connectionsAtMost = 0
   #collectedAtMs = -Infinity
@@ -58,6 +62,7 @@ export class Reclaimer {
   /** Bytes of a transaction were captured or applied, or of a snapshot restored. */
   moved(bytes: number): void {
     this.#moved += bytes
+    this.#burstBytes = Math.max(this.#burstBytes, bytes)
     if (bytes >= largeBytesMin) this.#largeAtMs = performance.now()
     else this.#young += bytes
     if (this.#isCollectionDue) this.#collect()
@@ -75,6 +80,7 @@ export class Reclaimer {
     this.#connectionsAtMost = this.#connections
     this.#moved += bytes
     this.#movedAtLook += bytes
+    this.#burstBytes = Math.max(this.#burstBytes, bytes)
     this.#lookIfWorthIt()
   }
 
@@ -102,9 +108,11 @@ export class Reclaimer {
 
   readonly #look = (): void => {
     this.#timer = undefined
-    const isQuiet = this.#moved - this.#movedAtLook < quietBytes
+    const bytes = this.#moved - this.#movedAtLook
+    this.#burstBytes = Math.max(this.#burstBytes, bytes)
+    const isQuiet = bytes < Math.max(quietBytes, this.#burstBytes / quietFactor)
     if (isQuiet && (this.#hasCollected || collector === undefined)) {
-      this.#moved = 0
+      this.#moved = this.#burstBytes = 0
       this.#hasCollected = false
       this.#trim()
       return

@@ -24,9 +24,9 @@ test.serial('memory is given back once, after much was moved and when next to no
   globalThis.gc = (() => t.fail("an application's collector is its own")) as never
   let trims = 0
   const reclaimer = new Reclaimer(() => (trims += 1))
-  reclaimer.moved(15 * MiB)
+  for (let i = 0; i < 255; i++) reclaimer.moved(MiB / 16)
   t.is(timers.length, 0)
-  reclaimer.moved(5 * MiB)
+  reclaimer.moved(MiB / 16)
   t.is(timers.length, 1)
   // Never a quiet second.
   for (let second = 0; second < 3; second++) {
@@ -45,6 +45,26 @@ test.serial('memory is given back once, after much was moved and when next to no
   t.is(timers.length, 0)
 })
 
+test.serial('writes that go on are no obstacle if they are far fewer than before, and no reason if not', (t) => {
+  const timers = takeTime(t)
+  let trims = 0
+  const reclaimer = new Reclaimer(() => (trims += 1))
+  const trimsAfter = (seconds: number, mebibytesPerSecond: number): number => {
+    for (let second = 0; second < seconds; second++) {
+      const look = timers.pop()
+      for (let i = 0; i < 16 * mebibytesPerSecond; i++) reclaimer.moved(MiB / 16)
+      look?.()
+    }
+    return trims
+  }
+  t.deepEqual([trimsAfter(100, 1), trimsAfter(5, 20), trimsAfter(5, 3), trimsAfter(100, 1)], [0, 0, 0, 1])
+  reclaimer.moved(50 * MiB)
+  t.is(trimsAfter(100, 1), 2)
+  for (let i = 0; i < 300; i++) reclaimer.onOpened()
+  for (let i = 0; i < 300; i++) reclaimer.onClosed()
+  t.is(trimsAfter(100, 1), 3)
+})
+
 test.serial(
   'where there is a collector the young buffers are collected first, and given back once they are free',
   (t) => {
@@ -57,7 +77,7 @@ test.serial(
     timers.pop()!()
     t.deepEqual(did, ['minor'])
     // Buffers that came after the collection need another one.
-    reclaimer.moved(MiB / 16)
+    reclaimer.moved(MiB / 8)
     timers.pop()!()
     t.deepEqual(did, ['minor'])
     timers.pop()!()
