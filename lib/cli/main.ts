@@ -328,7 +328,7 @@ program
   .option('--keep <numbers>', 'with --seed: of its faults only these, separated by commas')
   .option(
     '--without <habits>',
-    'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, narrow, compaction, duplication, reordering, followers, watcher, paging, crowds, ailments, shortage, direct, busy, stragglers, separated by commas',
+    'with --seed: leave out some of loss, splitting, refusal, corruption, drift, transactions, padding, tiny, timing, rivals, absence, ageing, narrow, compaction, duplication, reordering, followers, watcher, paging, crowds, ailments, shortage, direct, busy, stragglers, ambushes, separated by commas',
   )
   .option('--damage', 'disks lose logs and snapshots all the time')
   .option('--crowds', 'in every seed some faults meet many callers at once')

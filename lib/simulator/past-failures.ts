@@ -7,6 +7,7 @@ import type { Habit } from './plan.js'
 import type { RunOptions } from './simulate.js'
 
 const readers = ['followers', 'watcher'] as const satisfies readonly Habit[]
+const lurking = ['stragglers', 'ambushes'] as const satisfies readonly Habit[]
 const sinceDisorder = ['duplication', 'reordering', ...readers] as const satisfies readonly Habit[]
 /** Habits that runs did not have yet when these failed: with them others would happen. */
 const later = [
@@ -20,6 +21,7 @@ const later = [
   'shortage',
   'direct',
   'busy',
+  ...lurking,
   ...sinceDisorder,
 ] as const satisfies readonly Habit[]
 
@@ -182,12 +184,12 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'executor.test.ts',
     },
     {
-      run: { seed: 1900002405, brief: true, without: ['ailments', 'direct', 'busy'] },
+      run: { seed: 1900002405, brief: true, without: ['ailments', 'direct', 'busy', ...lurking] },
       found: 'a candidate whose disk stood still raised the term again and again, and nobody else came to campaign',
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1920003863, damage: true, brief: true, without: ['ailments', 'direct', 'busy'] },
+      run: { seed: 1920003863, damage: true, brief: true, without: ['ailments', 'direct', 'busy', ...lurking] },
       found: 'so did one to whom such a member promised its vote',
       pinnedBy: 'simulator.test.ts',
     },
@@ -197,7 +199,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1930016572, brief: true, without: ['ailments', 'direct', 'busy'] },
+      run: { seed: 1930016572, brief: true, without: ['ailments', 'direct', 'busy', ...lurking] },
       found: 'a leader whose disk stood still believed for good that the disk of the voter who waited for it was full',
       pinnedBy: 'simulator.test.ts',
     },
@@ -212,7 +214,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 1798774209, brief: true, without: ['direct', 'busy'] },
+      run: { seed: 1798774209, brief: true, without: ['direct', 'busy', ...lurking] },
       found: 'a call whose time ended after its database had gone with a leadership said NOT_FOUND',
       pinnedBy: 'client.test.ts',
     },
@@ -232,7 +234,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'leader.test.ts',
     },
     {
-      run: { seed: 1799064807, brief: true, without: ['stragglers'] },
+      run: { seed: 1799064807, brief: true, without: lurking },
       found: 'a member whose log failed at each write was started again and again, and won every election',
       pinnedBy: 'backoff.test.ts',
     },
@@ -252,7 +254,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       pinnedBy: 'simulator.test.ts',
     },
     {
-      run: { seed: 4250007055, brief: true },
+      run: { seed: 4250007055, brief: true, without: lurking },
       found: 'a leader that had stepped down while its disk hung began to send snapshots when that went on',
       pinnedBy: 'sender.test.ts',
     },

@@ -15,11 +15,28 @@ export type Target = 'leader' | 'follower' | number
 
 export type DamagedZone = 'snapshot' | 'metadata' | 'closed segment' | 'open segment'
 
-/**
- * `rush`: the seed of a crowd that comes at that moment; the fault waits until it is at work. `ambush`: it waits for the next
- * snapshot that is sent, and then for so many events of the receiver.
- */
-export type Fault = { readonly at: number; readonly rush?: number; readonly ambush?: number } & (
+/** What a fault may wait for (ambushes.ts), and about how many events of a member that takes. */
+const eventsOfMoments = {
+  snapshot: 60,
+  start: 60,
+  stop: 40,
+  candidacy: 10,
+  takeover: 15,
+  transfer: 10,
+  promotion: 15,
+  change: 10,
+} as const
+export type Moment = keyof typeof eventsOfMoments
+export const moments = Object.keys(eventsOfMoments) as readonly Moment[]
+
+export interface Ambush {
+  readonly moment: Moment
+  /** So many more of the member's go by. */
+  readonly events: number
+}
+
+/** `rush`: the seed of a crowd that comes at that time; the fault waits until it is at work. */
+export type Fault = { readonly at: number; readonly rush?: number; readonly ambush?: Ambush } & (
   | { readonly kind: 'crash'; readonly target: Target; readonly forMs: number }
   | { readonly kind: 'power loss'; readonly target: Target; readonly forMs: number }
   | { readonly kind: 'power loss of all'; readonly forMs: number }
@@ -142,6 +159,7 @@ export const habits = [
   'direct',
   'busy',
   'stragglers',
+  'ambushes',
 ] as const
 export type Habit = (typeof habits)[number]
 
@@ -149,8 +167,8 @@ export type Habit = (typeof habits)[number]
 export const pagingSeedMin = 100_000_000
 /** The same for crowds, most ailments, shortage, direct requests, and busy loops. */
 export const laterSeedMin = 200_000_000
-/** And for stragglers. */
-export const stragglerSeedMin = 300_000_000
+/** And for stragglers and ambushes. */
+export const ambushSeedMin = 300_000_000
 
 const target = (random: Random): Target =>
   random.pick<Target>(['leader', 'leader', 'follower', 'follower', random.below(7)])
@@ -334,7 +352,9 @@ export function drawPlan(
   // The short one is no longer than a turn of that loop, and so forbids every snapshot from there.
   for (const own of staysBusy ? limits : []) own.installSnapshotTimeoutMs = 30_000
   const straggling = random.fork()
-  const hasStragglers = straggling.chance(0.1) && seed >= stragglerSeedMin && !without.has('stragglers')
+  const hasStragglers = straggling.chance(0.1) && seed >= ambushSeedMin && !without.has('stragglers')
+  const lurking = random.fork()
+  const hasAmbushes = lurking.chance(0.25) && seed >= ambushSeedMin && !without.has('ambushes')
   // Narrow links are a habit, with a stream of their own.
   const kinds = faultKinds
     .filter((kind) => kind !== 'narrow link')
@@ -398,6 +418,7 @@ export function drawPlan(
       ...Array.from({ length: isPaging ? 3 : 0 }, () => drawFault(paging, 'full disk', paging.below(safetyMs))),
       ...Array.from({ length: hasCrowds ? Math.ceil(safetyMs / 6000) : 0 }, () => drawRush(rushes, safetyMs)),
       ...Array.from({ length: isBusy ? 4 : 0 }, () => drawFault(loops, 'busy loop', loops.below(safetyMs))),
+      ...(hasAmbushes ? drawAmbushes(lurking, safetyMs) : []),
     ],
   }
   return hasStragglers ? withStragglers(plan, straggling) : plan
@@ -432,10 +453,33 @@ function drawRush(random: Random, safetyMs: number): Fault {
   return 'target' in fault && random.chance(0.6) ? { ...fault, target: 'leader' } : fault
 }
 
+/** These harm what is under way at once. */
+const suddenKinds: readonly FaultKind[] = ['crash', 'power loss', 'restart', 'isolation', 'disk error', 'full disk']
+/** Faults, and the moments that they bring about. */
+const occasions: readonly (readonly [FaultKind, readonly Moment[]])[] = [
+  ['power loss', ['start', 'candidacy', 'takeover']],
+  ['restart', ['stop', 'start', 'transfer']],
+  ['transfer', ['transfer', 'candidacy', 'takeover']],
+  ['membership', ['change', 'promotion']],
+]
 /** See `changeMembers` of the cluster. */
 const newcomerChange = 4
-/** About what it takes to receive, store and install a snapshot here. */
-const ambushEventsMax = 60
+
+function drawAmbush(random: Random, moment: Moment, at: number): Fault {
+  const kind = random.pick(random.chance(0.5) ? suddenKinds : faultKinds.filter((kind) => kind !== 'damage'))
+  return { ...drawFault(random, kind, at), ambush: { moment, events: random.below(eventsOfMoments[moment]) } }
+}
+
+/** Something that takes several steps is begun, and up to three faults wait for those steps, or for what comes of the one before. */
+function drawAmbushes(random: Random, safetyMs: number): Fault[] {
+  const faults: Fault[] = []
+  for (let at = random.between(1000, 2000); at < safetyMs; at += random.between(2000, 10_000)) {
+    const [kind, likely] = random.pick(occasions)
+    faults.push(drawFault(random, kind, at), drawAmbush(random, random.pick(likely), at))
+    for (let more = random.below(3); more > 0; more--) faults.push(drawAmbush(random, random.pick(moments), at))
+  }
+  return faults
+}
 
 /**
  * Followers are away, or members are new, and something happens when they are sent what they have missed. They miss enough for a
@@ -443,14 +487,13 @@ const ambushEventsMax = 60
  */
 function withStragglers(plan: Plan, random: Random): Plan {
   const safetyMs = Math.min(plan.safetyMs, 15_000)
-  const kinds = faultKinds.filter((kind) => kind !== 'damage')
   const faults = [...plan.faults]
   for (let at = random.between(1000, 2000); at < safetyMs; at += random.between(2000, 5000))
     faults.push(
       random.chance(0.3)
         ? { at, kind: 'membership', change: newcomerChange }
         : { at, kind: 'crash', target: 'follower', forMs: random.between(500, 2000) },
-      { ...drawFault(random, random.pick(kinds), at), ambush: random.below(ambushEventsMax) },
+      drawAmbush(random, 'snapshot', at),
     )
   return {
     ...plan,

@@ -43,6 +43,7 @@ export class Cluster implements Served {
   readonly operations: Operations
   readonly #faults = new Faults(this)
   readonly #ambushes = new Ambushes(this.machines, (fault) => {
+    this.watch.counts.ambushes++
     if (this.machines.some(({ raft }) => raft?.installingSnapshot !== undefined)) this.watch.counts.faultsInInstalls++
     this.later(0, () => this.#strike(fault))
   })
@@ -440,7 +441,7 @@ export class Cluster implements Served {
   #inflict(fault: Fault): void {
     const strike = (): void => this.#strike(fault)
     const { rush, ambush } = fault
-    if (ambush !== undefined) return this.#ambushes.lay(fault, ambush)
+    if (ambush !== undefined) return this.#ambushes.lay({ ...fault, ambush })
     if (rush === undefined) return strike()
     if (this.#crowdClients === undefined) {
       const process = this.#process('crowd')

@@ -131,7 +131,9 @@ export type Counts = {
   truncations: number
   snapshotsTaken: number
   snapshotsInstalled: number
-  /** Faults that had waited for a snapshot, and came while its receiver was installing it. */
+  /** Faults that had waited for their moment. */
+  ambushes: number
+  /** Those of them that came while a snapshot was being installed. */
   faultsInInstalls: number
   digests: number
   acknowledged: number
@@ -180,6 +182,7 @@ export class Watch {
     truncations: 0,
     snapshotsTaken: 0,
     snapshotsInstalled: 0,
+    ambushes: 0,
     faultsInInstalls: 0,
     digests: 0,
     acknowledged: 0,

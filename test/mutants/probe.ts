@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process'
 import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
-import { laterSeedMin, pagingSeedMin, stragglerSeedMin } from '../../lib/simulator/plan.js'
+import { laterSeedMin, pagingSeedMin, ambushSeedMin } from '../../lib/simulator/plan.js'
 import { planOf, simulateNodes } from '../../lib/simulator/simulate.js'
 import { simulate } from '../simulation/simulate.js'
 import { profiles, type Profile } from '../simulation/swarm.js'
@@ -34,8 +34,8 @@ const probes: Readonly<Record<Tool, Probe>> = {
   /** The same, only those seeds in which faults wait for snapshots. */
   stragglers: {
     run: (seed) => {
-      const run = { seed: stragglerSeedMin + seed }
-      return planOf(run).faults.some(({ ambush }) => ambush !== undefined) && simulateNodes(run)
+      const run = { seed: ambushSeedMin + seed }
+      return planOf(run).faults.some(({ ambush }) => ambush?.moment === 'snapshot') && simulateNodes(run)
     },
   },
   /** The same, with disks that lose and spoil files. */

@@ -12,7 +12,7 @@ import { pathOf, plantedFaults } from '../mutants/planted.js'
 import { pageFileOf } from '../support/page-file.js'
 import { tuneCollector } from '../../lib/simulator/collector.js'
 import { crashPlan, enumerateCrashes, noCrashCounts } from '../../lib/simulator/crash.js'
-import { drawPlan, faultKinds, habits, pagingSeedMin, stragglerSeedMin } from '../../lib/simulator/plan.js'
+import { drawPlan, faultKinds, habits, pagingSeedMin, ambushSeedMin, moments } from '../../lib/simulator/plan.js'
 import { pastFailures } from '../../lib/simulator/past-failures.js'
 import { commandOf, planOf, simulateNodes, type RunOptions } from '../../lib/simulator/simulate.js'
 import { Cluster } from '../../lib/simulator/simulated-cluster.js'
@@ -54,6 +54,7 @@ test.serial(`no schedule among ${seedCount} seeds breaks a promise of whole node
   // And only still higher ones these; see crowd.test.ts.
   delete totals['callsOfCrowds']
   delete totals['directRequests']
+  delete totals['ambushes']
   delete totals['faultsInInstalls']
   // See apps.test.ts.
   delete totals['rolesSettled']
@@ -95,12 +96,16 @@ test.serial('in some of those the disk is full for so long that a member waits f
   t.true(overflows > 0, 'none of these seeds overflows any more')
 })
 
-test.serial('in some seeds faults wait for a snapshot, and meet its receiver while it installs that', async (t) => {
-  const runs = Array.from({ length: 300 }, (_, i) => ({ seed: stragglerSeedMin + i, brief: true }))
-  let faults = 0
-  for (const run of runs.filter((run) => planOf(run).faults.some(({ ambush }) => ambush !== undefined)))
-    faults ||= (await simulateNodes(run)).counts.faultsInInstalls
-  t.true(faults > 0)
+test.serial('in some seeds faults wait for their moments, and each of these comes', async (t) => {
+  const missing = new Set<string>([...moments, 'install'])
+  const onTrace = (line: string): void => void missing.delete(/fault: .*"moment":"(\w+)"/.exec(line)?.[1] ?? '')
+  for (let seed = ambushSeedMin; seed < ambushSeedMin + 2000 && missing.size > 0; seed++) {
+    const run = { seed, brief: true }
+    const waited = planOf(run).faults.flatMap(({ ambush }) => ambush?.moment ?? [])
+    if (!waited.some((moment) => missing.has(moment === 'snapshot' ? 'install' : moment))) continue
+    if ((await simulateNodes({ ...run, onTrace })).counts.faultsInInstalls > 0) missing.delete('install')
+  }
+  t.deepEqual([...missing], [])
 })
 
 test('a brief run has a sixth of the time for more than a quarter of the faults, and says how it is repeated', (t) => {
