@@ -13,6 +13,7 @@
 import { decodeNodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
 import type { Wire } from '../network/dial.js'
+import { alertOf } from '../network/tls.js'
 import { bootstrapIds } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { AbortReason, Deadline, Latch, backoffMs } from './deadline.js'
@@ -622,8 +623,7 @@ class Search {
     } catch (error) {
       if (signal.aborted) return undefined
       this.#note(address, findingOf(error, this.#options.probeTimeoutMs))
-      const isRefused = error instanceof DqliteError && error.outcome === 'none' && !error.retryable
-      if (isRefused && this.#options.addresses().includes(address)) this.#refusals.add(address)
+      if (isRefusal(error) && this.#options.addresses().includes(address)) this.#refusals.add(address)
       else this.#refusals.delete(address)
       return undefined
     } finally {
@@ -631,6 +631,12 @@ class Search {
     }
   }
 }
+
+/** With TLS 1.3 a server refuses our certificate only after the handshake. */
+const isRefusal = (error: unknown): boolean =>
+  error instanceof DqliteError &&
+  ((error.outcome === 'none' && !error.retryable) ||
+    (error.cause instanceof Error && alertOf(error.cause) !== undefined))
 
 /** The first of them that turns out to be so; undefined once none is. */
 function firstOf<T>(of: readonly T[], isSo: (each: T) => Promise<boolean>): Promise<T | undefined> {

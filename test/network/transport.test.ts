@@ -197,8 +197,13 @@ test.serial('a refusal that TLS 1.3 sends after the handshake is told in words, 
   }, 'a warning')
   t.deepEqual(a.warnings, [`server 2 at ${server.address} is not reached: it refused us: certificate required`])
 
-  await using client = new Client({ addresses: [server.address], dial: withoutCertificate })
+  await using client = new Client({ addresses: [server.address], database: 'app', dial: withoutCertificate })
   await t.throwsAsync(client.describe({ address: server.address }), { message: /it refused us: certificate required/ })
+  // It does not try again for as long as a call may take.
+  await t.throwsAsync(client.query('SELECT 1', [], { timeoutMs: 3_600_000 }), {
+    code: 'NO_LEADER',
+    message: /refused us/,
+  })
 })
 
 test.serial('why a peer cannot be connected to is told once, unless nobody listens there', async (t) => {
