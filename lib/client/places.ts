@@ -66,7 +66,7 @@ export class Places {
   /** Of the calls that got their place with less than half of their time. */
   readonly #late = new WeakSet<Deadline>()
   /**
-   * The longest time limit that one of those has run out of since the line was empty. If more come than are served, it grows until each
+   * The longest time limit that one of those has run out of since the line was short. If more come than are served, it grows until each
    * gets its place just before its end, and loses its session with it: none would succeed any more (decision 39).
    */
   #overrunMs = 0
@@ -130,6 +130,7 @@ export class Places {
     if (this.#waiting === 0) return
     if (failed?.error?.code === 'TIMEOUT' && this.#late.has(failed))
       this.#overrunMs = Math.max(this.#overrunMs, failed.timeoutMs)
+    else if (this.#overrunMs > 0 && this.#isShort) this.#overrunMs = 0
     for (let next = this.#next(); next !== undefined; next = this.#next()) {
       if (isLate(next.deadline)) {
         if (next.deadline.timeoutMs <= this.#overrunMs) {
@@ -144,6 +145,12 @@ export class Places {
 
   refuseWaiters(error: DqliteError): void {
     for (const line of Object.values(this.#waiters)) while (line.first !== undefined) line.first.refuse(error)
+  }
+
+  /** With more steady callers than sessions it is never empty. */
+  get #isShort(): boolean {
+    const firsts = uses.flatMap((use) => this.#waiters[use].first?.deadline ?? [])
+    return firsts.every(({ timeoutMs, remainingMs }) => timeoutMs - remainingMs < this.#overrunMs / 8)
   }
 
   #hasRoom(use: Placed): boolean {

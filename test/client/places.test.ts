@@ -1,4 +1,4 @@
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { Deadline } from '../../lib/client/deadline.js'
 import { Places, type Use } from '../../lib/client/places.js'
 import { failure } from '../support/client-setup.js'
@@ -6,6 +6,19 @@ import { failure } from '../support/client-setup.js'
 const unlimited = (): Deadline => {
   const deadline = new Deadline({ timeoutMs: 60_000, what: 'the test' })
   deadline.pause()
+  return deadline
+}
+
+const late = (): Deadline => {
+  const deadline = unlimited()
+  deadline.restart(20_000)
+  deadline.pause()
+  return deadline
+}
+
+const runOut = async (t: ExecutionContext, deadline: Deadline): Promise<Deadline> => {
+  deadline.restart(0)
+  await failure(t, deadline.sleep(60_000))
   return deadline
 }
 
@@ -81,28 +94,32 @@ test('who has waited too long is told who holds the sessions', async (t) => {
 
 test('those who have waited for half of their time are refused only after one of them has run out of it, until the line is empty', async (t) => {
   const places = new Places({ sessionsMax: 1, waitersMax: 10 })
-  const late = (): Deadline => {
-    const deadline = unlimited()
-    deadline.restart(20_000)
-    deadline.pause()
-    return deadline
-  }
-  const runOut = async (deadline: Deadline): Promise<Deadline> => {
-    deadline.restart(0)
-    await failure(t, deadline.sleep(60_000))
-    return deadline
-  }
   const [first, second] = [unlimited(), late()]
   t.true(places.take('write'))
   const waits = [second, late(), unlimited()].map((deadline) => places.wait('write', deadline))
-  places.leave('write', await runOut(first))
+  places.leave('write', await runOut(t, first))
   await t.notThrowsAsync(waits[0]!, 'the line was not to blame')
-  places.leave('write', await runOut(second))
+  places.leave('write', await runOut(t, second))
   t.like(await failure(t, waits[1]!), { code: 'BUSY', outcome: 'none' })
   await waits[2]
   const afterwards = places.wait('write', late())
   places.leave('write')
   await t.notThrowsAsync(afterwards)
+})
+
+test('or until it is short, if it is never empty', async (t) => {
+  const places = new Places({ sessionsMax: 1, waitersMax: 10 })
+  const overrun = late()
+  t.true(places.take('write'))
+  const line = [overrun, unlimited(), late(), unlimited(), unlimited(), late()]
+  const waits = Promise.allSettled(line.map((deadline) => places.wait('write', deadline)))
+  places.leave('write')
+  places.leave('write', await runOut(t, overrun))
+  for (let i = 0; i < 3; i++) places.leave('write')
+  t.deepEqual(
+    (await waits).map(({ status }) => status === 'fulfilled'),
+    [true, true, false, true, true, true],
+  )
 })
 
 test('the order stays when the first, the last and one in between give up', async (t) => {
