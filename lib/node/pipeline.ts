@@ -284,6 +284,8 @@ export class Pipeline {
     if (this.#roomWaiters.length === 0) return
     const waiters = this.#roomWaiters
     this.#roomWaiters = []
+    // The first may take all the room, and then they wait again in this order: it would be the same database's for ever.
+    waiters.push(waiters.shift()!)
     for (const wake of waiters) wake()
   }
 }

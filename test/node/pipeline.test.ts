@@ -85,6 +85,22 @@ test('a pipeline that is full of entries or of bytes has room again after a comm
   }
 })
 
+test('databases that could each fill the pipeline get its room in turn', async (t) => {
+  const pipeline = new Pipeline({ pipelineEntriesMax: 1, pipelineBytesMax: 99, pipelineMsMax: Infinity })
+  const written: string[] = []
+  const write = (name: string): void => {
+    if (!pipeline.isFull) pipeline.gather(database, -8, written.push(name) - 1)
+    void pipeline.whenRoom().then(() => write(name))
+  }
+  for (const name of 'abc') write(name)
+  for (let index = 1; index <= 6; index++) {
+    pipeline.takeGathered()
+    pipeline.applied(index)
+    await turn()
+  }
+  t.is(written.join(''), 'abcabca')
+})
+
 test('transactions share an entry if both may, and up to a size', (t) => {
   const pipeline = new Pipeline({ pipelineEntriesMax: 9, pipelineBytesMax: Infinity, pipelineMsMax: Infinity })
   const indexes = [8, 8, -8, 400_000, 400_000, 400_000].map((bytes) => pipeline.gather(database, bytes, 0))
