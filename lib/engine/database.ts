@@ -556,12 +556,8 @@ export class Database {
   checkpoint(): CheckpointProgress {
     const progress = nativeProgress[this.#native.checkpoint(checkpointPartFrames)]!
     this.#isAmidPaging = this.outrunsPageFile && !this.#isHalfApplied
-    if (progress !== 'done') {
-      if (this.#isAmidPaging) this.#checkpointIfDue(progress)
-      if (this.#hasShrunk()) this.#startFreeing()
-      return progress
-    }
-    this.#pagesKept = this.#native.pages()
+    if (progress === 'done') this.#pagesKept = this.#native.pages()
+    else if (this.#isAmidPaging) this.#checkpointIfDue(progress)
     this.#startFreeing()
     return progress
   }

@@ -87,11 +87,11 @@ test('a database that has shrunk gives its pages back without waiting for more f
   t.true(imageOf(leader).equals(imageOf(follower)))
 })
 
-test('so it does beside readers that always overlap, and never let the log begin again', async (t) => {
+test('so does one that loses little, beside readers that always overlap and never let the log begin again', async (t) => {
   const { leader, follower, close } = nodes()
   t.teardown(close)
   const connection = leader.connect()
-  exec(connection, `CREATE TABLE t(v); INSERT INTO t SELECT zeroblob(3500) FROM (${rows(2000)})`)
+  exec(connection, `CREATE TABLE t(v); INSERT INTO t SELECT zeroblob(3500) FROM (${rows(500)})`)
   replicate(leader, follower)
   const beginReading = () => {
     const reader = follower.connect()
@@ -104,10 +104,8 @@ test('so it does beside readers that always overlap, and never let the log begin
   replicate(leader, follower)
   beginReading()
   exec(early, 'COMMIT')
-  exec(connection, 'INSERT INTO t VALUES(1)')
-  replicate(leader, follower)
+  t.is(follower.checkpoint(), 'readers')
   for (let turn = 0; turn < 10; turn++) await new Promise(setImmediate)
-  t.true(follower.walFrames > 0)
   t.true(follower.livePages < 10, `${follower.livePages} pages`)
   t.true(imageOf(leader).equals(imageOf(follower)))
 })
