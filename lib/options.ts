@@ -351,7 +351,7 @@ export const nodeOptions = {
     'frames',
     1000,
     16_000_000,
-    'WAL frames of a database, at least checkpointFrames; beyond, the queries that keep it from beginning again for another half second end with SQLITE_INTERRUPT.',
+    'WAL frames of a database, at least checkpointFrames; beyond, the queries that keep it from beginning again have up to half a second, and then end with SQLITE_INTERRUPT.',
   ),
 } as const satisfies Record<string, NumberOption>
 

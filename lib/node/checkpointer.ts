@@ -7,7 +7,7 @@ import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import type { Replicator } from './replicator.js'
 
-export type CheckpointLimits = Pick<NodeLimits, 'checkpointFrames' | 'walFramesMax'>
+export type CheckpointLimits = Pick<NodeLimits, 'checkpointFrames' | 'walFramesMax' | 'busyTimeoutMs'>
 
 interface LaneOfWriters {
   readonly database: Database
@@ -30,9 +30,11 @@ const drainFactor = 16
 
 /**
  * At `walFramesMax` new requests first wait for so long that those under way may end by themselves: short ones keep the log from
- * beginning again just as well as a long one, if they always overlap.
+ * beginning again just as well as a long one, if they always overlap. Never for more than half of `busyTimeoutMs`.
  */
 const graceMsMax = 500
+/** None is given for so long after a reader has outlasted a restart: one that cannot be interrupted would cost it again and again. */
+const gracePauseMs = 5000
 
 /**
  * After that everybody waits for so long, or so many parts of a checkpoint. Then they go on, and it is tried again: a
@@ -54,8 +56,7 @@ export class Checkpointer {
   #framesEstimate: number
   #checkpointAt: number
   #drainsForCheckpoint = false
-  /** One that cannot be interrupted has outlasted the last restart: it would cost the grace again and again. */
-  #isReaderStuck = false
+  #graceFromMs = -Infinity
   #awaitedBacklog: Promise<void> | undefined
 
   constructor(lane: LaneOfWriters, limits: CheckpointLimits) {
@@ -119,8 +120,8 @@ export class Checkpointer {
   }
 
   /**
-   * The WAL has reached its limit, and readers are in its way: they have a moment to end, in which transactions that are open may
-   * still write, and then they are ended. Until it has begun again no requests begin outside of those, or each query that
+   * The WAL has reached its limit, and readers are in its way: they have a moment to end, in which they may still write, and
+   * then they are ended. Until it has begun again no other writers begin, nor requests outside of a transaction, or each query that
    * ends might be followed by another before the next checkpoint, for ever.
    */
   restartLog(): void {
@@ -135,7 +136,7 @@ export class Checkpointer {
 
   async #restartLog(): Promise<void> {
     for (const handle of this.#lane.handles) handle.reclaimTransactions()
-    if (!this.#isReaderStuck) await this.#giveGrace()
+    if (performance.now() >= this.#graceFromMs) await this.#giveGrace()
     if (!this.#isAtLimit) return
     this.isEndingReaders = true
     const endMs = performance.now() + restartMsMax
@@ -150,7 +151,7 @@ export class Checkpointer {
       if (turns >= restartTurnsMin && performance.now() > endMs) break
       await new Promise((resolve) => (progress === 'more' ? setImmediate(resolve) : setTimeout(resolve, 1)))
     }
-    this.#isReaderStuck = progress === 'readers'
+    if (progress === 'readers') this.#graceFromMs = performance.now() + gracePauseMs
     // Only a slow commit is in the way. Writers wait for it, or the next readers would be ended in vain, too.
     if (progress === 'speculative') this.#checkpointAt = 0
   }
@@ -161,7 +162,7 @@ export class Checkpointer {
 
   async #giveGrace(): Promise<void> {
     const { database, handles } = this.#lane
-    const endMs = performance.now() + graceMsMax
+    const endMs = performance.now() + Math.min(graceMsMax, this.#limits.busyTimeoutMs / 2 || Infinity)
     while (performance.now() < endMs) {
       await new Promise((resolve) => setTimeout(resolve, 1))
       if (handles.size === 0 || !this.#isAtLimit) return
@@ -181,7 +182,7 @@ export class Checkpointer {
 
   #onLogEmpty(): void {
     this.#framesEstimate = 0
-    this.#isReaderStuck = false
+    this.#graceFromMs = -Infinity
     this.#checkpointAt = this.#limits.checkpointFrames
   }
 

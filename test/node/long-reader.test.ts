@@ -166,7 +166,7 @@ async function startWithReader(t: ExecutionContext) {
   return { server, writer, reader }
 }
 
-test.serial('readers that end soon by themselves are not ended, nor one that goes on to write', async (t) => {
+test.serial('readers that end soon are not ended, and may write; other writers wait for them', async (t) => {
   const { server, writer, reader } = await startWithReader(t)
   const [late, next] = [await WireClient.open(server), await WireClient.open(server)]
   await writer.exec(beyondLimit)
@@ -175,13 +175,14 @@ test.serial('readers that end soon by themselves are not ended, nor one that goe
   const nowMs = performance.now()
   performance.now = () => nowMs
   t.teardown(() => void Reflect.deleteProperty(performance, 'now'))
+  const writing = writer.exec('BEGIN IMMEDIATE')
+  await until(() => server.executor.writersQueued === 1)
   t.is(await late.exec('INSERT INTO a VALUES(1)'), '2/1')
-  t.not(server.executor.open('test').lane.checkpointer.restarting, undefined)
   const waiting = next.exec('BEGIN; SELECT count(*) FROM a')
   t.is(await late.exec('COMMIT'), '2/1')
   t.is(await reader.value('SELECT count(*) FROM a'), 0)
   t.notRegex(await reader.exec('COMMIT'), ended)
-  await waiting
+  await Promise.all([waiting, writing])
   t.is(database(server).walFrames, 0)
   t.is(await next.value('SELECT count(*) FROM a'), 2)
 })
@@ -203,7 +204,6 @@ test.serial(
       return checkpoint()
     }
     t.is(await writer.answer(), '2/1')
-    await lane.checkpointer.restarting
     t.regex(await reader.exec('COMMIT'), ended)
     t.true(lane.database.walFrames < 1000)
   },
@@ -211,20 +211,18 @@ test.serial(
 
 test('so it does where a commit takes longer: queries go on meanwhile, writers do not', async (t) => {
   const { server, writer, reader } = await startWithReader(t)
-  const [last, next] = [await WireClient.open(server), await WireClient.open(server)]
+  const next = await WireClient.open(server)
   server.replicator.auto = false
   writer.requestExec(beyondLimit)
   await until(() => server.replicator.holds === 1)
   const { lane } = server.executor.open('test')
-  last.requestExec('INSERT INTO a VALUES(1)')
-  await until(() => lane.checkpointer.restarting !== undefined)
-  next.requestExec('INSERT INTO a VALUES(2)')
+  next.requestExec('INSERT INTO a VALUES(1)')
   await until(() => lane.wantedAtMs > 0 && lane.checkpointer.restarting === undefined)
   t.regex(await reader.exec('COMMIT'), ended)
   t.is(await reader.value('SELECT 1'), 1)
   server.replicator.auto = true
   server.replicator.commit()
-  t.is(await next.answer(), '3/1')
+  t.is(await next.answer(), '2/1')
   t.true(lane.database.walFrames < 1000)
 })
 
