@@ -46,8 +46,10 @@ export class Followers {
   #open: Question | undefined
   /** Is asked when the open one has ended. */
   #next: Promise<Position> | undefined
-  /** Kept as long as it answers: then no read shows less than the one before. */
+  /** With `staleMsMax` it is kept as long as it answers: then no read shows less than the one before. */
   #chosen: string | undefined
+  /** At the last choice. */
+  #able: readonly string[] = []
   /** Only of those that the leader names. */
   readonly #shunned = new Map<string, { readonly failures: number; readonly untilMs: number }>()
 
@@ -108,9 +110,15 @@ export class Followers {
   choose({ followers }: Position): string | undefined {
     const nowMs = performance.now()
     const able = followers.filter((address) => (this.#shunned.get(address)?.untilMs ?? nowMs) <= nowMs)
-    this.#chosen =
-      [this.#options.neighbour, this.#chosen].find((address) => address !== undefined && able.includes(address)) ??
-      able[Math.floor(Math.random() * able.length)]
+    const { neighbour, staleMsMax } = this.#options
+    const before = this.#able
+    this.#able = able
+    if (neighbour !== undefined && able.includes(neighbour)) return (this.#chosen = neighbour)
+    const isKept = this.#chosen !== undefined && able.includes(this.#chosen)
+    if (isKept && (staleMsMax > 0 || able.every((address) => before.includes(address)))) return this.#chosen
+    // One that comes back gets its share: else all clients would be with the same one after a rolling restart.
+    const drawn = able[Math.floor(Math.random() * able.length)]
+    if (!isKept || !before.includes(drawn!)) this.#chosen = drawn
     return this.#chosen
   }
 

@@ -124,6 +124,18 @@ test.serial('one follower is kept; one that has failed is left alone, for longer
   t.deepEqual([isAskedAfter(499), isAskedAfter(501)], [false, true])
 })
 
+test.serial('one that comes back gets some of the clients, but none whose reads may be stale', (t) => {
+  const chosen = (staleMsMax: number): Set<string | undefined> => {
+    const all = Array.from({ length: 100 }, () => {
+      const followers = new Followers({ ask: () => Promise.resolve(at(1)), staleMsMax, neighbour: undefined })
+      followers.choose(at(1, ['b']))
+      return followers.choose(at(1))
+    })
+    return new Set(all)
+  }
+  t.deepEqual([chosen(0), chosen(1000)], [new Set(['b', 'c']), new Set(['b'])])
+})
+
 test.serial('the member in this process comes first, whenever the leader names it', (t) => {
   const { followers } = start(t, 0, 'c')
   t.deepEqual([followers.choose(at(1, ['b'])), followers.choose(at(1))], ['b', 'c'])
