@@ -50,7 +50,7 @@ export interface SendingOptions {
   /** Ours, as each new connection announces it. */
   readonly cluster?: { readonly id: ClusterId | undefined }
   readonly dial?: Dial
-  /** Bytes waiting for one peer, besides the largest message since none waited; a message above it is dropped. */
+  /** Bytes waiting for one peer, besides the largest message since none waited; a message above it is dropped, and takes them along. */
   readonly sendQueueBytesMax: number
   readonly connectTimeoutMs: number
   /** Upper bound of the pause between attempts. */
@@ -153,10 +153,7 @@ export class Outbound {
     const queued = this.queuedBytes
     // One entry may be larger than the queue, and has heartbeats before and behind it.
     const largest = queued === 0 ? bytes : Math.max(bytes, this.#largestBytes)
-    if (this.#isTooMuch(queued + bytes - largest)) {
-      this.#options.onLost()
-      return
-    }
+    if (this.#isTooMuch(queued + bytes - largest)) return this.#overflow()
     this.#largestBytes = largest
     this.#waiting.push(pieces)
     this.#waitingBytes += bytes
@@ -165,6 +162,15 @@ export class Outbound {
   #isTooMuch(bytes: number): boolean {
     const { sendQueueBytesMax, isStranger } = this.#options
     return bytes > sendQueueBytesMax || (bytes > strangerQueueBytesMax && isStranger?.() === true)
+  }
+
+  /**
+   * A leader that hears of a loss sends all again that is not acknowledged. Behind what is still queued that would overflow the queue
+   * once more, and so on: the link would carry everything twice for good. So that is given up, too.
+   */
+  #overflow(): void {
+    this.#options.onLost()
+    if (this.#snapshot === undefined && this.#options.isStranger?.() !== true) this.dropBacklog()
   }
 
   /** Lets out what waits, as far as it may leave. */

@@ -1020,11 +1020,13 @@ test('little waits for who is no member, and reads nothing', async (t) => {
     const answer = to({ id, address: server.address }, vote(1))
     one.transport.send([answer])
     await until(() => server.sockets.length === 1 && one.transport.queuedBytes === 0, 'connection')
+    let mostBytes = 0
     while (one.unreachable.length === 0) {
       one.transport.send(Array.from({ length: 500 }, () => answer))
       await new Promise(setImmediate)
+      mostBytes = Math.max(mostBytes, one.transport.queuedBytes)
     }
-    return one.transport.queuedBytes
+    return mostBytes
   }
   t.true((await queuedFor(2n)) > MiB / 2)
   t.true((await queuedFor(3n)) < MiB / 8)

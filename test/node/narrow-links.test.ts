@@ -2,8 +2,10 @@
 import test, { type ExecutionContext } from 'ava'
 import { addressOf, members, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
+import type { MeasuredParts } from '../../lib/node/metrics.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import type { Node } from '../../lib/node/node.js'
+import type { RaftDriver } from '../../lib/node/raft-driver.js'
 
 const MB = 1_000_000
 /** Twenty seconds for a megabyte. */
@@ -19,6 +21,8 @@ interface Story {
   readonly act: (steps: {
     readonly write: (bytes: number, times?: number) => Promise<void>
     readonly addThird: (role: 'voter' | 'standby') => Promise<void>
+    /** The first member is told that a message to the third was lost. */
+    readonly reportLoss: () => void
   }) => Promise<void>
 }
 
@@ -31,8 +35,10 @@ async function arrivesOnce(t: ExecutionContext, story: Story): Promise<void> {
   for (const member of far) cluster.network.narrow(addressOf(member), story.bytesPerMs ?? bytesPerMs)
   await cluster.run(async () => {
     const nodes: Node[] = []
+    const drivers: RaftDriver[] = []
+    const seams = { onStarted: ({ driver }: MeasuredParts) => void drivers.push(driver) }
     for (const member of members)
-      nodes.push(await cluster.start(member, { limits: member === 1 ? leaderLimits : limits }))
+      nodes.push(await cluster.start(member, { limits: member === 1 ? leaderLimits : limits, seams }))
     const [leader, , third] = nodes as [Node, Node, Node]
     let writtenBytes = 0
     await cluster.do(async () => {
@@ -49,6 +55,7 @@ async function arrivesOnce(t: ExecutionContext, story: Story): Promise<void> {
           const assign = (): Promise<void> => db.assign(3, role)
           await assign().catch(assign).catch(assign)
         },
+        reportLoss: () => drivers[0]!.onUnreachable(3n),
       })
     })
     await cluster.until(() => third.status.lastApplied === leader.status.lastIndex)
@@ -91,6 +98,18 @@ test.serial('a far member catches up with many times what the send queue holds',
   act: async ({ write, addThird }) => {
     await write(MB / 10, 60)
     await addThird('standby')
+  },
+})
+
+test.serial('a loss that is reported while all is still on its way costs that once', arrivesOnce, {
+  limits: { sendQueueBytesMax: 8 * MB, appendBytesMax: MB },
+  bytesPerMs: 1000,
+  far: [3],
+  act: async ({ write, addThird, reportLoss }) => {
+    await write(MB / 10, 400)
+    await addThird('standby')
+    await new Promise((resolve) => setTimeout(resolve, 100))
+    reportLoss()
   },
 })
 
