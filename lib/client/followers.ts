@@ -26,6 +26,8 @@ export const nobodyFollows: Position = { term: 0, index: 0, followers: [] }
 const nobodyMs = 1000
 /** How long a follower that has failed is left alone; longer each time. */
 const shunBackoff = { firstMs: 500, maxMs: 30_000 }
+/** For so long one has to be named before clients leave another for it: their reads would wait at each lapse of one that comes and goes. */
+const backMs = 60_000
 
 interface Question {
   readonly askedMs: number
@@ -48,8 +50,8 @@ export class Followers {
   #next: Promise<Position> | undefined
   /** With `staleMsMax` it is kept as long as it answers: then no read shows less than the one before. */
   #chosen: string | undefined
-  /** At the last choice. */
-  #able: readonly string[] = []
+  /** Of those that were able at the last choice. */
+  readonly #backAtMs = new Map<string, number>()
   /** Only of those that the leader names. */
   readonly #shunned = new Map<string, { readonly failures: number; readonly untilMs: number }>()
 
@@ -111,15 +113,22 @@ export class Followers {
     const nowMs = performance.now()
     const able = followers.filter((address) => (this.#shunned.get(address)?.untilMs ?? nowMs) <= nowMs)
     const { neighbour, staleMsMax } = this.#options
-    const before = this.#able
-    this.#able = able
     if (neighbour !== undefined && able.includes(neighbour)) return (this.#chosen = neighbour)
     const isKept = this.#chosen !== undefined && able.includes(this.#chosen)
-    if (isKept && (staleMsMax > 0 || able.every((address) => before.includes(address)))) return this.#chosen
-    // One that comes back gets its share: else all clients would be with the same one after a rolling restart.
+    // One that is back gets its share: else all clients would be with the same one after a rolling restart.
+    const back = staleMsMax > 0 ? [] : this.#takeBack(able, nowMs)
+    if (isKept && back.length === 0) return this.#chosen
     const drawn = able[Math.floor(Math.random() * able.length)]
-    if (!isKept || !before.includes(drawn!)) this.#chosen = drawn
+    if (!isKept || back.includes(drawn!)) this.#chosen = drawn
     return this.#chosen
+  }
+
+  /** Those that have been able for `backMs` by now: each is given once. */
+  #takeBack(able: readonly string[], nowMs: number): string[] {
+    for (const address of this.#backAtMs.keys()) if (!able.includes(address)) this.#backAtMs.delete(address)
+    const back = able.filter((address) => this.#backAtMs.getOrInsert(address, nowMs + backMs) <= nowMs)
+    for (const address of back) this.#backAtMs.set(address, Infinity)
+    return back
   }
 
   onAnswered(address: string): void {

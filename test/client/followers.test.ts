@@ -124,16 +124,23 @@ test.serial('one follower is kept; one that has failed is left alone, for longer
   t.deepEqual([isAskedAfter(499), isAskedAfter(501)], [false, true])
 })
 
-test.serial('one that comes back gets some of the clients, but none whose reads may be stale', (t) => {
-  const chosen = (staleMsMax: number): Set<string | undefined> => {
+test.serial('one that is back for a minute gets some of the clients, but none whose reads may be stale', (t) => {
+  const { clocks } = start(t)
+  /** Of a hundred clients, after so many half minutes. */
+  const chosen = (staleMsMax: number, ...halfMinutes: string[]): string => {
     const all = Array.from({ length: 100 }, () => {
       const followers = new Followers({ ask: () => Promise.resolve(at(1)), staleMsMax, neighbour: undefined })
-      followers.choose(at(1, ['b']))
-      return followers.choose(at(1))
+      const each = halfMinutes.map((named) => {
+        clocks.steadyMs += 30_000
+        return followers.choose(at(1, named.split(' ')))!
+      })
+      return each.at(-1)!
     })
-    return new Set(all)
+    return [...new Set(all)].sort().join(' ')
   }
-  t.deepEqual([chosen(0), chosen(1000)], [new Set(['b', 'c']), new Set(['b'])])
+  t.is(chosen(0, 'b', 'b c', 'b c', 'b c'), 'b c')
+  t.is(chosen(0, 'b', 'b c', 'b c', 'b', 'b c', 'b c'), 'b')
+  t.is(chosen(1000, 'b', 'b c', 'b c', 'b c'), 'b')
 })
 
 test.serial('the member in this process comes first, whenever the leader names it', (t) => {
