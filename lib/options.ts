@@ -251,7 +251,7 @@ export const nodeOptions = {
     'bytes',
     64 * KiB,
     1 * GiB,
-    'Bytes waiting for a peer, besides one large message. When half as many are unanswered, sending entries waits; beyond it, all that waits is dropped, and Raft sends it again.',
+    'Bytes waiting for a peer, besides one large message. When half as many are unanswered, sending entries waits; beyond it, messages are dropped and Raft sends them again.',
   ),
   logCacheBytesMax: number(
     8 * MiB,

@@ -50,7 +50,7 @@ export interface SendingOptions {
   /** Ours, as each new connection announces it. */
   readonly cluster?: { readonly id: ClusterId | undefined }
   readonly dial?: Dial
-  /** Bytes waiting for one peer, besides the largest message since none waited; a message above it is dropped, and takes them along. */
+  /** Bytes waiting for one peer, besides the largest message since none waited; a message above it is dropped, and as a rule takes them along. */
   readonly sendQueueBytesMax: number
   readonly connectTimeoutMs: number
   /** Upper bound of the pause between attempts. */
@@ -166,11 +166,14 @@ export class Outbound {
 
   /**
    * A leader that hears of a loss sends all again that is not acknowledged. Behind what is still queued that would overflow the queue
-   * once more, and so on: the link would carry everything twice for good. So that is given up, too.
+   * once more, and so on: the link would carry everything twice for good. So that is given up, too. Not a large message, which
+   * the small ones behind it could cut off each time.
    */
   #overflow(): void {
-    this.#options.onLost()
-    if (this.#snapshot === undefined && this.#options.isStranger?.() !== true) this.dropBacklog()
+    const { onLost, sendQueueBytesMax, isStranger } = this.#options
+    onLost()
+    const isLarge = this.#snapshot !== undefined || this.#largestBytes > sendQueueBytesMax / 2
+    if (!isLarge && isStranger?.() !== true) this.dropBacklog()
   }
 
   /** Lets out what waits, as far as it may leave. */

@@ -68,6 +68,22 @@ test.serial('a stream that is blocked is given up, also if it was idle before', 
   await t.notThrowsAsync(until(() => ours.destroyed, 'it is given up'))
 })
 
+test.serial(
+  'a queue that overflows is given up with its connection, unless a large message is on its way',
+  async (t) => {
+    for (const [firstBytes, isGivenUp] of [
+      [MiB / 4, true],
+      [64 * MiB, false],
+    ] as const) {
+      let isLost = false
+      const { send, ours } = await connected(t, { onLost: () => (isLost = true) })
+      const hasLost = (): boolean => isLost
+      for (send(firstBytes); !hasLost();) send(MiB / 4)
+      t.is(ours.destroyed, isGivenUp)
+    }
+  },
+)
+
 test.serial('a silent peer gets a new connection, also if it is sent two messages in a turn', async (t) => {
   const { send, ours, theirs } = await connected(t, { silenceTimeoutMs: 500 })
   theirs.resume()
