@@ -27,7 +27,7 @@ const connectionBytes = 150 * 1024
 /** Quiet is a time of this length with less than so much: a daemon may write a row every second for years. */
 const quietMs = 1000
 const quietBytes = 64 * 1024
-/** Or with so many times less than the busiest one since: it may as well write a hundred. */
+/** Or with so many times less than the busiest one since memory was given back: some never write less than a hundred. */
 const quietFactor = 8
 
 let collector: NodeJS.GCFunction | undefined
