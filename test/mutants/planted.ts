@@ -551,7 +551,7 @@ const planted: readonly PlantedFault[] = [
   {
     name: 'keeps the pages that the database no longer has',
     file: 'vfs_checkpoint.cc',
-    replace: '  main_.CutAbove(spec_.pages, &unused_);\n',
+    replace: '  main_.CutAbove(pages, &unused_);\n',
     by: '',
     tool: 'fuzz',
     notices: /LivePages\(\) <= leader->pages\(\)/,
