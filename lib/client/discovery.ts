@@ -13,7 +13,6 @@
 import { decodeNodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
 import type { Wire } from '../network/dial.js'
-import { alertOf } from '../network/tls.js'
 import { bootstrapIds } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { AbortReason, Deadline, Latch, backoffMs } from './deadline.js'
@@ -632,11 +631,8 @@ class Search {
   }
 }
 
-/** With TLS 1.3 a server refuses our certificate only after the handshake. */
 const isRefusal = (error: unknown): boolean =>
-  error instanceof DqliteError &&
-  ((error.outcome === 'none' && !error.retryable) ||
-    (error.cause instanceof Error && alertOf(error.cause) !== undefined))
+  error instanceof DqliteError && error.outcome === 'none' && !error.retryable
 
 /** The first of them that turns out to be so; undefined once none is. */
 function firstOf<T>(of: readonly T[], isSo: (each: T) => Promise<boolean>): Promise<T | undefined> {

@@ -8,7 +8,7 @@ import { decodeResponse, encodeHandshake, responseCodes } from '../codec/client-
 import { MessageStream, MessageTooLong, type RawMessage } from '../codec/message-stream.js'
 import { DqliteError, errorFromWire, errorKinds, messageOf } from '../errors.js'
 import { isShortWrite, isSystemSocket, type Wire } from '../network/dial.js'
-import { explainBreak } from '../network/tls.js'
+import { explainBreak, lateRefusal } from '../network/tls.js'
 import { afterSending, type Deadline } from './deadline.js'
 
 export interface ExchangeOptions {
@@ -73,7 +73,11 @@ export class Exchange {
       // The refusal of a member that stops is never read then: Node.js has closed the socket.
       const retry = this.#needsWholeWrite && this.#isOfSystem && isShortWrite(cause) ? 'safe' : 'unknown'
       this.close(
-        new DqliteError('CONNECTION_LOST', `connection to ${address} failed: ${explainBreak(cause)}`, { cause, retry }),
+        lateRefusal(address, cause) ??
+          new DqliteError('CONNECTION_LOST', `connection to ${address} failed: ${explainBreak(cause)}`, {
+            cause,
+            retry,
+          }),
       )
     })
     const onEnd = (): void => {

@@ -63,11 +63,7 @@ function handshake(
   { timeoutMs, signal }: DialOptions,
 ): Promise<tls.TLSSocket> {
   return new Promise((resolve, reject) => {
-    const fail = (why: string, cause?: Error): DqliteError =>
-      new DqliteError('NO_CONNECTION', `no TLS connection to ${address}: ${why}`, {
-        cause,
-        retry: cause !== undefined && isRefusal(cause) ? 'no' : 'safe',
-      })
+    const fail = (why: string, cause?: Error): DqliteError => noTls(address, why, cause)
     // What ends the plain connection ends the TLS one, which says so.
     raw.on('error', () => undefined)
     passOnClose(raw)
@@ -108,6 +104,12 @@ function handshake(
     if (signal?.aborted === true) onAbort()
   })
 }
+
+const noTls = (address: string, why: string, cause?: Error): DqliteError =>
+  new DqliteError('NO_CONNECTION', `no TLS connection to ${address}: ${why}`, {
+    cause,
+    retry: cause !== undefined && isRefusal(cause) ? 'no' : 'safe',
+  })
 
 /** As Node's own check of names says it. */
 const foreignName = 'ERR_TLS_CERT_ALTNAME_INVALID'
@@ -152,6 +154,15 @@ export function explainBreak(cause: Error): string {
 export function alertOf({ code = '' }: NodeJS.ErrnoException): string | undefined {
   const match = /^ERR_SSL_(?:SSL|TLS).*?_ALERT_(.*)$/.exec(code)
   return match === null ? undefined : `it refused us: ${match[1]!.toLowerCase().replaceAll('_', ' ')}`
+}
+
+/**
+ * The end of a handshake that had seemed to succeed, as `tlsDial` would have told it: with TLS 1.3 the other end looks at our
+ * certificate when we have begun to send, and reads nothing of that if it refuses. Undefined: any other break.
+ */
+export function lateRefusal(address: string, cause: NodeJS.ErrnoException): DqliteError | undefined {
+  const isOfCertificate = alertOf(cause) !== undefined && /CERTIFICATE|UNKNOWN_CA/.test(cause.code!)
+  return isOfCertificate ? noTls(address, explain(cause), cause) : undefined
 }
 
 // -------------------------------------------------------------------------------------------------------- who it is

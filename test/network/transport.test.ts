@@ -198,7 +198,10 @@ test.serial('a refusal that TLS 1.3 sends after the handshake is told in words, 
   t.deepEqual(a.warnings, [`server 2 at ${server.address} is not reached: it refused us: certificate required`])
 
   await using client = new Client({ addresses: [server.address], database: 'app', dial: withoutCertificate })
-  await t.throwsAsync(client.describe({ address: server.address }), { message: /it refused us: certificate required/ })
+  await t.throwsAsync(client.describe({ address: server.address }), {
+    code: 'NO_CONNECTION',
+    message: /it refused us: certificate required/,
+  })
   // It does not try again for as long as a call may take.
   await t.throwsAsync(client.query('SELECT 1', [], { timeoutMs: 3_600_000 }), {
     code: 'NO_LEADER',
