@@ -191,10 +191,12 @@ napi_value EnginePausePageFile(const Call& call) {
   PageFileOf(call).set_paused(call.Bool(0));
   return call.Undefined();
 }
-// pageFileState() → a text: how it has failed; else whether it lacks room
+// pageFileState() → [text, errno or 0]: how it has failed; else whether it lacks room
 napi_value EnginePageFileState(const Call& call) {
-  const std::string failure = PageFileOf(call).failure();
-  return failure.empty() ? call.FromBool(PageFileOf(call).lacks_room()) : call.FromText(failure);
+  const auto& file = PageFileOf(call);
+  const std::string failure = file.failure();
+  if (failure.empty()) return call.FromBool(file.lacks_room());
+  return call.FromList({call.FromText(failure), call.FromNumber(file.failure_errno())});
 }
 // findPageRoom() → promise; pageFileState tells what came of it
 napi_value EngineFindPageRoom(const Call& call) {

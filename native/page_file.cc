@@ -185,9 +185,16 @@ std::string PageFile::failure() const {
   return failure_;
 }
 
-void PageFile::Fail(const std::string& what) {
+int PageFile::failure_errno() const {
   const std::lock_guard guard(mutex_);
-  if (failure_.empty()) failure_ = what;
+  return failure_errno_;
+}
+
+void PageFile::Fail(const std::string& what, int error) {
+  const std::lock_guard guard(mutex_);
+  if (!failure_.empty()) return;
+  failure_ = error == 0 ? what : what + ": " + TextOf(error);
+  failure_errno_ = error;
 }
 
 uint64_t PageFile::ExcessBytes() const {
@@ -206,16 +213,15 @@ bool PageFile::WantsImages() const {
 }
 
 // By taking it, behind the last chunk: what the system tells of free blocks knows no quota.
-bool PageFile::FindRoom() {
-  if (!lacks_room_) return true;
+void PageFile::FindRoom() {
+  if (!lacks_room_) return;
   std::unique_lock lock(mutex_);
   const off_t end = OffsetOf(uint64_t{chunks_} * kChunkPages);  // nothing is written meanwhile
   lock.unlock();
   // Any other refusal is that of a file system which cannot tell, or one that the next write meets, too.
   const bool has_room = fallocate(descriptor_, 0, end, kRoomBytesMin) == 0 || !IsNoRoom(errno);
-  if (ftruncate(descriptor_, end) != 0 && !IsNoRoom(errno)) Fail("cannot shorten it: " + TextOf(errno));
+  if (ftruncate(descriptor_, end) != 0 && !IsNoRoom(errno)) Fail("cannot shorten it", errno);
   lacks_room_ = !has_room;
-  return has_room;
 }
 
 bool PageFile::TakeChunk(uint32_t* chunk) {
@@ -277,7 +283,7 @@ bool PageFile::Read(uint32_t place, uint32_t checksum, uint8_t* image) {
     if (bytes > 0) {
       done += static_cast<uint32_t>(bytes);
     } else if (const int error = errno; error != EINTR) {
-      Fail("cannot read a page: " + TextOf(error));
+      Fail("cannot read a page", error);
       return false;
     }
   }
@@ -357,7 +363,7 @@ bool PageFile::Write(uint32_t place, const uint8_t* images, size_t bytes) {
     const int error = written == 0 ? ENOSPC : errno;
     if (error == EINTR) continue;
     if (IsNoRoom(error)) lacks_room_ = true;
-    else Fail("cannot write a page: " + TextOf(error));
+    else Fail("cannot write a page", error);
     return false;
   }
   return true;

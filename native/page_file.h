@@ -45,8 +45,9 @@ class PageFile : public std::enable_shared_from_this<PageFile> {
   // Nothing is written while it is paused, lacks room or has failed: images stay in memory.
   void set_paused(bool is_paused) { is_paused_ = is_paused; }
   bool lacks_room() const { return lacks_room_; }  // a write found none; until FindRoom
-  bool FindRoom();  // as a job of the writer, if there is one
+  void FindRoom();  // as a job of the writer, if there is one
   std::string failure() const;   // the first; empty: none
+  int failure_errno() const;     // of that; 0: the system has not refused anything
   uint64_t ExcessBytes() const;  // in memory, beyond the limit
   uint64_t QueuedBytes() const;  // in memory, for the writer; who brings new pages keeps that small
   // When no other thread is left. Images in the file cannot be read any more.
@@ -73,7 +74,7 @@ class PageFile : public std::enable_shared_from_this<PageFile> {
   void Queue(uint32_t place, Unwritten image);
   void Forget(uint32_t first_place, uint32_t count);
   bool Read(uint32_t place, uint32_t checksum, uint8_t* image);
-  void Fail(const std::string& what);
+  void Fail(const std::string& what, int error = 0);
   // With the mutex.
   bool MayWrite() const { return !is_paused_ && !lacks_room_ && failure_.empty(); }
   ByPlace::iterator Release(ByPlace* images, ByPlace::iterator image);
@@ -103,6 +104,7 @@ class PageFile : public std::enable_shared_from_this<PageFile> {
   std::vector<std::pair<uint32_t, uint32_t>> given_back_;  // first chunk and count: free once they are holes
   ByPlace queued_, stranded_;
   std::string failure_;
+  int failure_errno_ = 0;
 };
 
 }  // namespace vfs

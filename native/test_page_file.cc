@@ -183,7 +183,8 @@ TEST(WhatTheDiskDoesNotTakeStaysInMemory) {
     Insert(node, *connection, 100);
     CHECK(node->Checkpoint() && node->PagesOnDisk() == 0);
     pages->set_paused(false);
-    CHECK(pages->FindRoom() && pages.UsedBytes() < kMiB / 8);
+    pages->FindRoom();
+    CHECK(!pages->lacks_room() && pages.UsedBytes() < kMiB / 8);
     Insert(node, *connection, 100);
     CHECK(node->Checkpoint() && (node->PagesOnDisk() == 0) == (how == kBroken));
     CHECK(Query(*node.Connect(), "SELECT sum(n) FROM t") == "300\n");

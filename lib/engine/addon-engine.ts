@@ -192,7 +192,7 @@ export interface NativeEngine {
   openPageFile(dir: string, memoryBytesMax: number, hasWriter: boolean): number
   pausePageFile(isPaused: boolean): void
   /** A text: how it has failed; else whether it lacks room. */
-  pageFileState(): string | boolean
+  pageFileState(): [text: string, errno: number] | boolean
   findPageRoom(): Promise<number>
   excessBytes(): number
   queuedPageBytes(): number

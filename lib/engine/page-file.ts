@@ -2,6 +2,7 @@
  * The file of the pages beyond a limit of memory (native/page_file.h, decision 28). What it does not take stays in memory; a statement
  * that it cannot give a page fails with an I/O error. Does not know which pages go there, nor what follows from a full or a failed disk.
  */
+import { errnoName } from '../errors.js'
 import type { NativeEngine } from './addon-engine.js'
 
 /** Pages that wait in memory for the thread that writes them. Beyond that, who brings new ones waits for it. */
@@ -18,9 +19,11 @@ export class PageFile {
   }
 
   /** It takes no pages after a failure, nor after it has found no room, until `findRoom` has. */
-  get state(): { readonly failure: string | undefined; readonly lacksRoom: boolean } {
+  get state(): { readonly failure: NodeJS.ErrnoException | undefined; readonly lacksRoom: boolean } {
     const state = this.#native.pageFileState()
-    return { failure: typeof state === 'string' ? state : undefined, lacksRoom: state === true }
+    if (typeof state === 'boolean') return { failure: undefined, lacksRoom: state }
+    const [text, errno] = state
+    return { failure: Object.assign(new Error(text), errno === 0 ? {} : { code: errnoName(errno) }), lacksRoom: false }
   }
 
   async findRoom(): Promise<boolean> {

@@ -28,7 +28,11 @@ export class PageKeeper {
   look(): DqliteError | undefined {
     const { failure, lacksRoom } = this.#file.state
     if (failure !== undefined)
-      return new DqliteError('DISK_FAILED', `the file of database pages in ${this.#dir} has failed: ${failure}`)
+      return new DqliteError(
+        'DISK_FAILED',
+        `the file of database pages in ${this.#dir} has failed: ${failure.message}`,
+        { cause: failure },
+      )
     if (lacksRoom && !this.#room.isFull) {
       this.#room.declareFull('write pages of databases')
       void this.#room.relieve({ withReserve: false })

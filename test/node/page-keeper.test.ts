@@ -1,8 +1,10 @@
 /** Databases with their pages on disk: whole nodes, and what waits while there is no room. The file itself: native/test_page_file.cc. */
 import test, { type ExecutionContext } from 'ava'
+import { execFile } from 'node:child_process'
 import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import { mock } from 'node:test'
+import { promisify } from 'node:util'
 import { freePorts } from '../../lib/cli/node-process.js'
 import type { Client } from '../../lib/client/client.js'
 import type { Transaction } from '../../lib/client/transaction.js'
@@ -220,6 +222,22 @@ test('a page that comes back changed reaches nobody: the node fails, and a resta
   const again = await Node.start(options)
   t.teardown(() => again.close())
   t.deepEqual(await client.query('SELECT sum(length(b)) AS n FROM t'), [{ n: 3_500_000 }])
+})
+
+test('a limit on the size of files that the pages exceed is named, and the disk is not blamed', async (t) => {
+  const [port] = await freePorts(1)
+  const options = { id: 1, address: `127.0.0.1:${port}`, dir: temporaryDirectory(t), limits: onDisk }
+  const program = `
+    import { connect, Node } from ${JSON.stringify(import.meta.resolve('../../lib/index.js'))}
+    const onFailure = ({ message }) => process.stdout.write(message, () => process.exit())
+    const { address } = await Node.start({ ...${JSON.stringify(options)}, onFailure })
+    const db = await connect({ addresses: [address], database: 'app' })
+    await db.exec('CREATE TABLE t (b)')
+    for (let i = 0; i < 40; i++) await db.exec('INSERT INTO t VALUES (zeroblob(1e6))').catch(console.error)`
+  // In blocks of 512 bytes: 16 MiB, which no segment reaches.
+  const command = ['-c', 'ulimit -f 32768; exec "$@"', 'sh', process.execPath, '--input-type=module', '-e', program]
+  const { stdout } = await promisify(execFile)('sh', command, { timeout: 60_000 })
+  t.regex(stdout, /^the file of database pages .* cannot write a page.*\(ulimit -f, LimitFSIZE\)$/)
 })
 
 test('on a full disk only so many pages stay in memory: then entries and snapshots wait, and a start is refused', async (t) => {
