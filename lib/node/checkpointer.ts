@@ -46,7 +46,7 @@ const restartPartsMax = 16
 const restartTurnsMin = 3
 
 export class Checkpointer {
-  /** See `restartLog`. Never rejects. */
+  /** See `onReadersInTheWay`. Never rejects. */
   restarting: Promise<void> | undefined
   /** The second part of that, in which no writer is admitted. */
   isEndingReaders = false
@@ -103,8 +103,7 @@ export class Checkpointer {
       case 'readers':
         if (isBehind && frames < this.#limits.walFramesMax) return this.#waitForPart()
         this.#checkpointAt = frames + Math.min(this.#limits.checkpointFrames, framesPerCheckpointPart)
-        if (frames < this.#limits.walFramesMax) return true
-        this.restartLog()
+        this.onReadersInTheWay()
         return !this.isEndingReaders
       case 'speculative':
         if (frames < this.#limits.checkpointFrames * drainFactor) {
@@ -120,11 +119,12 @@ export class Checkpointer {
   }
 
   /**
-   * The WAL has reached its limit, and readers are in its way: they have a moment to end, in which they may still write, and
+   * Nothing happens below the limit of the WAL. At it they have a moment to end, in which they may still write, and
    * then they are ended. Until it has begun again no other writers begin, nor requests outside of a transaction, or each query that
    * ends might be followed by another before the next checkpoint, for ever.
    */
-  restartLog(): void {
+  onReadersInTheWay(): void {
+    if (!this.#isAtLimit) return
     this.restarting ??= this.#restartLog()
       .catch(this.#lane.onInternalError)
       .finally(() => {

@@ -107,8 +107,7 @@ export class Executor implements Readers {
   }
 
   onInTheWay(database: Database): void {
-    if (database.walFrames >= this.#options.limits.walFramesMax)
-      this.#lanes.get(database.name)?.checkpointer.restartLog()
+    this.#lanes.get(database.name)?.checkpointer.onReadersInTheWay()
   }
 
   /** Statements that wait for their turn, of all databases. */

@@ -141,7 +141,7 @@ export class Lane {
     const wasReserved = this.#reservation.end(handle)
     // Who has begun goes on: what is prepared is for that, and half a request could not be answered truly.
     if (this.#outOfRoom !== undefined && !handle.hasAppended) return failures.full(this.#outOfRoom)
-    const isNext = this.#queue.size === 0 || handle.hasAppended || wasReserved || this.#isInGrace
+    const isNext = this.#queue.size === 0 || handle.hasAppended || wasReserved || this.#isRestartingLog
     if (isNext && this.#admits() && this.#isWelcome(handle)) {
       this.holder = handle
       return 'taken'
@@ -216,7 +216,7 @@ export class Lane {
   readonly takeWrite = (): Index => {
     const { replicator, database } = this
     if (this.#queue.size > 0 || replicator.needsBarrier || this.#outOfRoom !== undefined) return 0
-    if (!this.#admits() || this.#isInGrace) return 0
+    if (!this.#admits() || this.#isRestartingLog) return 0
     const announced = database.runWrite()
     if (announced === 0) return 0
     const index = replicator.propose(database, announced)
@@ -289,13 +289,13 @@ export class Lane {
     return this.checkpointer.admitsWriter()
   }
 
-  /** Readers have a moment to end, so that the log can begin again (`Checkpointer.restartLog`). */
-  get #isInGrace(): boolean {
+  /** Readers have a moment to end, or are being ended (`Checkpointer.onReadersInTheWay`). */
+  get #isRestartingLog(): boolean {
     return this.checkpointer.restarting !== undefined
   }
 
   /** Some of those have to write before they end. Any other writer would be one more to wait for. */
-  readonly #isWelcome = (handle: DatabaseHandle): boolean => !this.#isInGrace || handle.connection.isReading
+  readonly #isWelcome = (handle: DatabaseHandle): boolean => !this.#isRestartingLog || handle.connection.isReading
 
   /** It leads, or hands over: whoever waits then learns of a failed transfer by its turn, of another by a refusal. */
   #mayLead(): boolean {

@@ -8,15 +8,14 @@ import { Drain } from '../../lib/node/drain.js'
 import { Executor } from '../../lib/node/executor.js'
 import { Habits } from '../../lib/node/forecast.js'
 import { nodeLimits, type NodeLimits } from '../../lib/options.js'
-import { Process, World } from '../../lib/simulator/world.js'
 import { send, type Request } from '../support/handle-request.js'
 import { LoopbackReplicator } from '../support/loopback-replicator.js'
+import { inVirtualTime, pass } from '../support/virtual-time.js'
 
 const select = 'SELECT x FROM a WHERE rowid = 1'
 const update = "UPDATE a SET x = x || '+'"
 const snapshot = '517 database is locked'
 
-const pass = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 const outcomes = (...requests: Request[]) => requests.map(({ outcome }) => outcome)
 /** How many updates it shows. */
 const seenBy = ({ message }: Request) => message && /#(\+*)/.exec(Buffer.from(message).toString('latin1'))![1]!.length
@@ -49,37 +48,27 @@ function scene(
   play: (t: ExecutionContext, scene: Scene) => void | Promise<void>,
   limits: Partial<NodeLimits> = {},
 ): void {
-  const run = async (t: ExecutionContext, world: World): Promise<void> => {
-    const engine = Engine.create({ statementBudgetMs: 10_000 })
-    t.teardown(() => engine.close())
-    const replicator = Object.assign(new LoopbackReplicator(), { auto: false })
-    const onInternalError = (error: unknown) => world.fail(error)
-    const executor = new Executor({
-      drain: new Drain(0),
-      engine,
-      replicator,
-      limits: nodeLimits(limits),
-      usesWorkers: false,
-      onInternalError,
-    })
-    const [one, two, writer] = [executor.open('test'), executor.open('test'), executor.open('test')]
-    send(writer, "CREATE TABLE a AS SELECT '#' AS x")
-    replicator.commit()
-    await play(t, { executor, replicator, one, two, writer })
-    await executor.close()
-  }
-  test.serial(title, async (t) => {
-    const world = new World(1)
-    t.teardown(world.install())
-    let isOver = false
-    world.after(new Process(world, 'node', world.random, { rate: 1, startMs: 0 }), 0, () => {
-      run(t, world).then(
-        () => (isOver = true),
-        (error: unknown) => world.fail(error),
-      )
-    })
-    t.true(await world.run(60_000, () => isOver))
-  })
+  test.serial(
+    title,
+    inVirtualTime(async (t, onInternalError) => {
+      const engine = Engine.create({ statementBudgetMs: 10_000 })
+      t.teardown(() => engine.close())
+      const replicator = Object.assign(new LoopbackReplicator(), { auto: false })
+      const executor = new Executor({
+        drain: new Drain(0),
+        engine,
+        replicator,
+        limits: nodeLimits(limits),
+        usesWorkers: false,
+        onInternalError,
+      })
+      const [one, two, writer] = [executor.open('test'), executor.open('test'), executor.open('test')]
+      send(writer, "CREATE TABLE a AS SELECT '#' AS x")
+      replicator.commit()
+      await play(t, { executor, replicator, one, two, writer })
+      await executor.close()
+    }),
+  )
 }
 
 scene('one that has no view yet waits for no commit, at a savepoint or at its end', (t, { one, writer }) => {
