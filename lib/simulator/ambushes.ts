@@ -36,6 +36,7 @@ export class Ambushes {
   }
 
   afterEvent(machine: Machine): void {
+    if (this.#aimed === undefined && this.#waiting.length === 0) return
     // Of a victim that has ended no event may come any more.
     if (this.#aimed?.victim.process === undefined) this.#aim(machine)
     const aimed = this.#aimed

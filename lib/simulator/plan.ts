@@ -57,6 +57,9 @@ export type Fault = { readonly at: number; readonly rush?: number; readonly ambu
   | { readonly kind: 'membership'; readonly change: number }
 )
 
+/** The `change` of a fault, divided by their number: the rest says which of these, the quotient to which member. */
+export const memberChanges = ['spare', 'standby', 'voter', 'replaced', 'newcomer'] as const
+
 export type FaultKind = Fault['kind']
 
 /** See ailments.ts. `in`, `out`, `both`: those of its links are cut. */
@@ -446,9 +449,12 @@ export function amongApps(plan: Plan): Plan {
   }
 }
 
+/** Damage is planned apart: a cluster survives only so much of it. */
+const passingKinds = faultKinds.filter((kind) => kind !== 'damage')
+
 /** Often a leader that leaves in order, and so has to care for its clients. */
 function drawRush(random: Random, safetyMs: number): Fault {
-  const kinds = random.chance(0.3) ? (['transfer', 'restart'] as const) : faultKinds.filter((kind) => kind !== 'damage')
+  const kinds = random.chance(0.3) ? (['transfer', 'restart'] as const) : passingKinds
   const fault = { ...drawFault(random, random.pick(kinds), random.below(safetyMs)), rush: random.below(2 ** 32) }
   return 'target' in fault && random.chance(0.6) ? { ...fault, target: 'leader' } : fault
 }
@@ -462,11 +468,9 @@ const occasions: readonly (readonly [FaultKind, readonly Moment[]])[] = [
   ['transfer', ['transfer', 'candidacy', 'takeover']],
   ['membership', ['change', 'promotion']],
 ]
-/** See `changeMembers` of the cluster. */
-const newcomerChange = 4
 
 function drawAmbush(random: Random, moment: Moment, at: number): Fault {
-  const kind = random.pick(random.chance(0.5) ? suddenKinds : faultKinds.filter((kind) => kind !== 'damage'))
+  const kind = random.pick(random.chance(0.5) ? suddenKinds : passingKinds)
   return { ...drawFault(random, kind, at), ambush: { moment, events: random.below(eventsOfMoments[moment]) } }
 }
 
@@ -491,7 +495,7 @@ function withStragglers(plan: Plan, random: Random): Plan {
   for (let at = random.between(1000, 2000); at < safetyMs; at += random.between(2000, 5000))
     faults.push(
       random.chance(0.3)
-        ? { at, kind: 'membership', change: newcomerChange }
+        ? { at, kind: 'membership', change: memberChanges.indexOf('newcomer') }
         : { at, kind: 'crash', target: 'follower', forMs: random.between(500, 2000) },
       drawAmbush(random, 'snapshot', at),
     )

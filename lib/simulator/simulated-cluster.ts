@@ -16,7 +16,7 @@ import { callersMax, Crowd, crowdDatabases } from './crowd.js'
 import { Faults } from './faults.js'
 import { dir, Machine } from './machine.js'
 import { Operations, schemaSql } from './operations.js'
-import type { Fault, FaultKind, Plan } from './plan.js'
+import { type Fault, type FaultKind, memberChanges, type Plan } from './plan.js'
 import { SentMessages } from './sent-messages.js'
 import { SimulatedApp } from './simulated-app.js'
 import { Network, type SimSocket } from './simulated-network.js'
@@ -346,24 +346,16 @@ export class Cluster implements Served {
   }
 
   changeMembers(draw: number): void {
-    const machine = this.machines[Math.floor(draw / 5) % this.machines.length]!
+    const change = memberChanges[draw % memberChanges.length]!
+    if (change === 'newcomer') return this.addNewcomer()
+    const machine = this.machines[Math.floor(draw / memberChanges.length) % this.machines.length]!
     const { id } = machine
     const timeoutMs = 5000
-    switch (draw % 5) {
-      case 0:
-        return this.#admin((client) => client.assign(id, 'spare', { timeoutMs }))
-      case 1:
-        return this.#admin((client) => client.assign(id, 'standby', { timeoutMs }))
-      case 2:
-        return this.#admin((client) => client.assign(id, 'voter', { timeoutMs }))
-      case 3:
-        return this.#admin(async (client) => {
-          await client.remove(id, { timeoutMs })
-          this.#replace(machine)
-        })
-      default:
-        return this.addNewcomer()
-    }
+    if (change !== 'replaced') return this.#admin((client) => client.assign(id, change, { timeoutMs }))
+    this.#admin(async (client) => {
+      await client.remove(id, { timeoutMs })
+      this.#replace(machine)
+    })
   }
 
   addNewcomer(): void {
