@@ -27,7 +27,7 @@ const connectionBytes = 150 * 1024
 /** Quiet is a time of this length with less than so much: a daemon may write a row every second for years. */
 const quietMs = 1000
 const quietBytes = 64 * 1024
-/** Or with so many times less than the busiest one since memory was given back: some never write less than a hundred. */
+/** A daemon that always writes more than that is quiet, too, at an eighth of its busiest second since memory was given back. */
 const quietFactor = 8
 
 let collector: NodeJS.GCFunction | undefined
