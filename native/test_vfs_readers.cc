@@ -123,7 +123,8 @@ TEST(WhatNoReaderSeesIsFreedHoweverLongTheLogIs) {
   CHECK(Query(*reader, "SELECT sum(a) FROM t") == "0\n");
 }
 
-TEST_ON_BOTH_STORES(WhatADatabaseHasLostIsFreedBesideReadersThatAlwaysOverlap) {
+// An image keeps the pages by itself: only without one does it show whether a reader does.
+void ShrinkBesideReaders(bool has_image) {
   TestNode node;
   auto writer = node.Connect();
   auto early = node.Connect();
@@ -137,21 +138,28 @@ TEST_ON_BOTH_STORES(WhatADatabaseHasLostIsFreedBesideReadersThatAlwaysOverlap) {
   const std::string sum = "SELECT sum(length(hex(v)) = 6000) FROM t";
   CHECK(write("CREATE TABLE t(v); CREATE TABLE u(v); " + fill));
   const std::string before = node.Image();
-  auto image = std::make_unique<vfs::Image>(node.slot()->database);
+  auto image = has_image ? std::make_unique<vfs::Image>(node.slot()->database) : nullptr;
   CHECK(Exec(*early, "BEGIN").empty() && Query(*early, "SELECT count(*) FROM u") == "0\n");
   CHECK(!write("DELETE FROM t WHERE rowid > 10; VACUUM"));
   CHECK(Exec(*late, "BEGIN").empty() && Query(*late, "SELECT count(*) FROM u") == "0\n");
   CHECK(!node->Checkpoint());
   CHECK(Query(*early, sum) == "500\n" && Exec(*early, "COMMIT").empty());
   CHECK(!node->Checkpoint());
-  std::string content(before.size(), '\0');
-  image->Read(reinterpret_cast<uint8_t*>(content.data()), content.size());
-  CHECK(content == before);
-  image.reset();
+  if (has_image) {
+    std::string content(before.size(), '\0');
+    image->Read(reinterpret_cast<uint8_t*>(content.data()), content.size());
+    CHECK(content == before);
+    image.reset();
+  }
   CHECK(!node->Checkpoint() && node->LivePages() < 30);
   CHECK(!write(fill));
   CHECK(Query(*late, sum) == "10\n" && Query(*late, "PRAGMA integrity_check") == "ok\n");
   CHECK(Query(*writer, sum) == "510\n" && Query(*writer, "PRAGMA integrity_check") == "ok\n");
+}
+
+TEST_ON_BOTH_STORES(WhatADatabaseHasLostIsFreedBesideReadersThatAlwaysOverlap) {
+  ShrinkBesideReaders(false);
+  ShrinkBesideReaders(true);
 }
 
 // A worker that compiles reads the schema whenever it likes, also as the loop ends a commit.
