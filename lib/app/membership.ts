@@ -22,11 +22,11 @@ import { Presence } from './presence.js'
 import {
   adjustment,
   hasSurplusVote,
-  isFull,
   isNowhere,
   isWanting,
   placedLeaders,
   roleAtStart,
+  secondVoters,
   successors,
   wouldTakeMajority,
 } from './roles.js'
@@ -391,24 +391,19 @@ export class Membership {
     )
   }
 
-  /** Where roles are missing, the first that starts takes one, and brings a second voter with it if it is alone. */
+  /** Where roles are missing, the first that starts takes one; if there is one voter only, it has a second one promoted first. */
   async #takeRole(members: readonly Server[]): Promise<void> {
     const { client, identity, targets } = this.#options
     const { signal } = this.#stop
     const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members))
     const role = roleAtStart(targets, states, identity.id)
     if (role === undefined) return
+    const others = states.filter((each) => each.role !== 'voter' && each.id !== identity.id)
+    if (role === 'voter' && states.filter((each) => each.role === 'voter').length === 1) {
+      const candidates = secondVoters(others).map(({ id }) => id)
+      await this.#assignFirst('voter', candidates, signal)
+    }
     await client.assign(identity.id, role, { signal })
-    const isOnlineVoter = (each: MemberState): boolean => each.role === 'voter' && each.metadata !== undefined
-    if (role !== 'voter' || states.filter(isOnlineVoter).length !== 1) return
-    const others = states.filter(
-      (each) => each.role !== 'voter' && each.id !== identity.id && each.metadata && !isFull(each),
-    )
-    await this.#assignFirst(
-      'voter',
-      others.map((each) => each.id),
-      signal,
-    )
   }
 
   /** True if one of them has the role now. */

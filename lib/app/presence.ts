@@ -99,7 +99,7 @@ export class Presence {
       this.#silentSinceMs.set(state.id, sinceMs)
       const isOfUse = hears(state.id) && !hasStalled(state.id)
       if (nowMs - sinceMs >= offlineAfterMs && !isOfUse) return state
-      return { ...state, metadata: this.#metadata.get(state.id) ?? { failureDomain: 0n, weight: 0n } }
+      return { ...state, isAwaited: true, metadata: this.#metadata.get(state.id) ?? { failureDomain: 0n, weight: 0n } }
     })
   }
 }

@@ -2,8 +2,8 @@
  * Who should have which role, and who should lead: pure functions of the members, who of them answers, and what is aimed at. The rules are
  * those of go-dqlite (client-protocol §13.2), so that its programs and ours may lead one after the other without
  * undoing each other's work, and some more: ties are decided by id, the second of two members has a copy of the data,
- * voters that are gone are given up without a replacement where the cluster then survives more, and votes go from full
- * disks to those with room. Does not know how a member is asked, nor how a role is given.
+ * voters that are gone are given up without a replacement where the cluster then survives more, no failure domain keeps a
+ * majority of five or more voters if that can be helped, and votes go from full disks to those with room. Does not know how a member is asked, nor how a role is given.
  */
 import type { Role, ServerId } from '../raft/types.js'
 
@@ -24,6 +24,8 @@ export interface MemberState {
   readonly health?: Health | undefined
   /** Its disk has been full for so long that it is not waited for. */
   readonly staysFull?: boolean
+  /** It does not answer, and is still waited for: `metadata` is what it said last, or a guess. */
+  readonly isAwaited?: boolean
 }
 
 /** Of a member's metrics. */
@@ -63,6 +65,8 @@ export const isFull = (member: MemberState): boolean => member.health?.disk === 
 const withRoom = (members: readonly Online[]): Online[] => members.filter((each) => !isFull(each))
 const domainsOf = (members: readonly Online[]): Set<bigint> =>
   new Set(members.map((each) => each.metadata.failureDomain))
+const countIn = (members: readonly Online[], domain: bigint): number =>
+  members.filter(({ metadata }) => metadata.failureDomain === domain).length
 const idsOf = (members: readonly MemberState[]): ServerId[] => members.map(({ id }) => id)
 
 function compare(a: bigint, b: bigint): number {
@@ -86,13 +90,12 @@ function bestFirst(members: readonly Online[], domains: ReadonlySet<bigint>): On
 }
 
 /**
- * Full disks first, then who has lost entries, unless a failure domain would go with one and need not; then those whose failure domain has the most
- * others of their role, then those outside `leaderDomain`, then the heavier ones. Never the leader.
+ * Full disks first, then who has lost entries, unless a failure domain would go with one, or keep a majority, and need not; then those whose
+ * failure domain has the most others of their role, then those outside `leaderDomain`, then the heavier ones. Never the leader.
  */
 function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?: bigint): Online[] {
-  const sizes = new Map<bigint, number>()
-  for (const { metadata } of members) sizes.set(metadata.failureDomain, (sizes.get(metadata.failureDomain) ?? 0) + 1)
-  const size = (each: Online): number => sizes.get(each.metadata.failureDomain)!
+  const size = (each: Online): number => countIn(members, each.metadata.failureDomain)
+  const crowdingWithout = (each: Online): number => crowding(members.filter((other) => other !== each))
   const isPlaced = (each: Online): number => Number(each.metadata.failureDomain === leaderDomain)
   const hasLost = (each: Online): number => Number(each.health?.isCatchingUp === true)
   const isAlone = (each: Online): number => Number(size(each) === 1)
@@ -101,6 +104,7 @@ function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?:
     .sort(
       (a, b) =>
         isAlone(a) - isAlone(b) ||
+        crowdingWithout(a) - crowdingWithout(b) ||
         Number(isFull(b)) - Number(isFull(a)) ||
         hasLost(b) - hasLost(a) ||
         size(b) - size(a) ||
@@ -116,19 +120,38 @@ const change = (role: Role, members: readonly MemberState[]): RoleChange | undef
 /** How many more voters may fail; below 0: nothing can be committed. */
 const spareVoters = (online: number, all: number): number => online - (Math.floor(all / 2) + 1)
 
-function survivesAnyDomain(voters: readonly Online[]): boolean {
-  const outside = (domain: bigint): number => voters.filter(({ metadata }) => metadata.failureDomain !== domain).length
-  return [...domainsOf(voters)].every((domain) => spareVoters(outside(domain), voters.length) >= 0)
+const hasMajority = (members: readonly MemberState[]): boolean => {
+  const voters = members.filter(({ role }) => role === 'voter')
+  return spareVoters(voters.filter(isOnline).length, voters.length) >= 0
 }
 
-/** If of enough voters some share a failure domain: who would bring another one, the best first. */
-function inNewDomains(targets: RoleTargets, online: readonly Online[]): Online[] {
+/** How many voters more than may fail the largest failure domain has. 0 also for fewer than three domains: one of those always has. */
+function crowding(voters: readonly Online[]): number {
+  const sizes = [...domainsOf(voters)].map((domain) => countIn(voters, domain))
+  return sizes.length < 3 ? 0 : Math.max(0, Math.max(...sizes) - spareVoters(voters.length, voters.length))
+}
+
+/** If of enough voters some share a failure domain: who would bring another one, or else make the largest less crowded; the best first. */
+function spreaders(targets: RoleTargets, online: readonly Online[]): Online[] {
   const voters = online.filter(({ role }) => role === 'voter')
   const domains = domainsOf(voters)
   if (voters.length !== targets.voters || domains.size === voters.length) return []
-  const others = bestFirst(withRoom(online), domains).filter(({ metadata }) => !domains.has(metadata.failureDomain))
+  // Its domain may be unknown, and it would be the one to lose its vote.
+  if (voters.some(({ isAwaited }) => isAwaited === true)) return []
+  const withFewerVotersThan = (count: number): Online[] =>
+    bestFirst(withRoom(online), domains).filter(({ metadata }) => countIn(voters, metadata.failureDomain) < count)
+  let others = withFewerVotersThan(1)
+  if (others.length === 0 && crowding(voters) > 0)
+    others = withFewerVotersThan(spareVoters(voters.length, voters.length))
   return [...others.filter(({ role }) => role === 'standby'), ...others.filter(({ role }) => role === 'spare')]
 }
+
+/**
+ * Of two voters neither may fail, and a member that has only just come is the likeliest to: so stand-bys first, whatever else speaks
+ * for the others.
+ */
+export const secondVoters = (candidates: readonly MemberState[]): MemberState[] =>
+  withRoom(candidates.filter(isOnline)).sort((a, b) => Number(a.role === 'spare') - Number(b.role === 'spare'))
 
 /** The next change that the leader should make; undefined: all is well, or as well as it can be. */
 export function adjustment(
@@ -145,7 +168,7 @@ export function adjustment(
   const offlineStandbys = offline.filter(({ role }) => role === 'standby')
   // A change is in force as soon as it is in the leader's log (dissertation §4.1), and whoever leads next must win the voters that
   // it names. One that cannot be committed would go on stopping a cluster whose other voters have come back.
-  if (spareVoters(voters.length, voters.length + offlineVoters.length) < 0) return undefined
+  if (!hasMajority(members)) return undefined
   if (members.length < membersMin)
     return change(
       'standby',
@@ -153,12 +176,12 @@ export function adjustment(
     )
 
   // Those that are gone go first: a candidate that fails again and again would keep them their votes.
-  const spreading = offlineVoters.length === 0 ? change('voter', inNewDomains(targets, online)) : undefined
+  const spreading = offlineVoters.length === 0 ? change('voter', spreaders(targets, online)) : undefined
   if (spreading !== undefined) return spreading
 
   if (voters.length < targets.voters) {
     const candidates = bestFirst(withRoom([...standbys, ...spares]), domainsOf(voters))
-    if (candidates.length > 0) return change('voter', candidates)
+    if (candidates.length > 0) return change('voter', voters.length === 1 ? secondVoters(candidates) : candidates)
     // Nobody can replace them. Given up, they no longer count for the majority; back, they are candidates.
     const all = voters.length + offlineVoters.length
     if (spareVoters(voters.length, voters.length) > spareVoters(voters.length, all))
@@ -183,7 +206,7 @@ export function adjustment(
  */
 function relief(voters: readonly Online[], others: readonly Online[], leader: ServerId): RoleChange | undefined {
   const isNoWorse = (next: readonly Online[]): boolean =>
-    domainsOf(next).size >= domainsOf(voters).size && (survivesAnyDomain(next) || !survivesAnyDomain(voters))
+    domainsOf(next).size >= domainsOf(voters).size && crowding(next) <= crowding(voters)
   for (const full of voters.filter(({ id, staysFull }) => staysFull === true && id !== leader)) {
     const rest = voters.filter((each) => each !== full)
     const candidates = withRoom(others).filter((each) => isNoWorse([...rest, each]))
@@ -223,14 +246,14 @@ export function isNowhere({ leaderDomain }: RoleTargets, members: readonly Membe
 /** The role that a member takes when it starts; undefined: it keeps what it has. */
 export function roleAtStart(targets: RoleTargets, members: readonly MemberState[], self: ServerId): Role | undefined {
   const member = members.find(({ id }) => id === self)
-  if (member?.role !== 'spare') return undefined
+  if (member?.role !== 'spare' || !hasMajority(members)) return undefined // as in `adjustment`
   if (members.length < membersMin) return 'standby'
   const online = members.filter(isOnline)
   const count = (role: Role): number => online.filter((each) => each.role === role).length
   if (count('voter') < targets.voters && !isFull(member)) return 'voter'
   if (count('standby') >= targets.standbys) return undefined
   // The leader is about to give it a vote, and to take another one's for it. To ask for less would take this one's, too.
-  return inNewDomains(targets, online).some(({ id }) => id === self) ? 'voter' : 'standby'
+  return spreaders(targets, online).some(({ id }) => id === self) ? 'voter' : 'standby'
 }
 
 /** Who takes over the role of a member that leaves; undefined: nobody can, or there is nothing to take over. */

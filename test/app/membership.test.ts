@@ -267,6 +267,7 @@ async function adjust(
   t: ExecutionContext,
   count: number,
   cluster: { readonly members: readonly Server[]; readonly silent?: readonly ServerId[]; readonly error?: DqliteError },
+  options: Partial<MembershipOptions> = {},
 ): Promise<string[]> {
   const { silent = [], error } = cluster
   let known = [...cluster.members]
@@ -287,6 +288,7 @@ async function adjust(
   const membership = membershipOf(client, {
     dir: temporaryDirectory(t),
     targets: { voters: 3, standbys: 1 },
+    ...options,
   })
   t.teardown(() => membership.stop())
   membership.start(() => undefined)
@@ -301,6 +303,12 @@ test('of too many voters those go that do not answer, though they are not given 
 test('a vote that may have been taken is counted before the next one is', async (t) => {
   const lost = new DqliteError('LEADERSHIP_LOST', 'server has lost leadership')
   t.deepEqual(await adjust(t, 3, { members: fiveVoters, error: lost }), ['2 spare', '3 spare', '2 standby'])
+})
+
+test('the third member has the stand-by promoted before itself: if it dies meanwhile, the others go on', async (t) => {
+  const three = (['voter', 'standby', 'spare'] as const).map((role, i) => ({ ...members[i]!, role }))
+  const third = { identity: three[2]!, isLeading: () => false }
+  t.deepEqual(await adjust(t, 2, { members: three }, third), ['2 voter', '3 voter'])
 })
 
 test('a spare that does not answer is not waited for, whatever its failure domain', async (t) => {

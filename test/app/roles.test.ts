@@ -1,6 +1,7 @@
 /** Roles: each rule by an example, and what must hold for every cluster by properties. */
 import test from 'ava'
 import * as fc from 'fast-check'
+import { Presence } from '../../lib/app/presence.js'
 import {
   adjustment,
   isFull,
@@ -52,6 +53,7 @@ const examples: [title: string, state: string[], expected: [Role, ...bigint[]] |
   ['unless it is away', ['v', 'p-'], undefined],
   ['two members of whom one votes and one stands by are left alone', ['v', 's'], undefined],
   ['missing voters are taken from stand-bys before spares', ['v', 'v', 'p', 's'], ['voter', 4n, 3n]],
+  ['the second voter is a stand-by, whatever its failure domain', ['v1', 's1', 'p2'], ['voter', 2n, 3n]],
   ['the lighter candidate comes first', ['v', 'v', 'p0/5', 'p0/2'], ['voter', 4n, 3n]],
   ['a candidate in a new failure domain comes before a lighter one', ['v1', 'v2', 'p1', 'p3/9'], ['voter', 4n, 3n]],
   ['with three voters and no more members nothing is done', ['v', 'v', 'v'], undefined],
@@ -99,12 +101,32 @@ test('a full disk is not replaced so that one failure domain has the majority of
   t.is(next('s1'), undefined)
 })
 
+test('a failure domain with the majority of five voters gives up a vote, though another voter has lost entries', (t) => {
+  const next = (...state: string[]): unknown => adjustment({ voters: 5, standbys: 3 }, members(...state), 1n)
+  t.deepEqual(next('v1', 'v1', 'v1', 'v2', 'v3', 's1', 's2'), { role: 'voter', candidates: [7n] })
+  t.like(next('v1', 'v1', 'v1', 'v2', 'v3', 's1', 'vl2'), { role: 'spare', candidates: [2n] })
+  t.is(next('v1', 'v1', 'v1', 'v1', 'v2', 's2'), undefined, 'of two domains one has it anyway')
+})
+
+test('no vote moves to another failure domain while a voter is waited for', (t) => {
+  const presence = new Presence({
+    self: 1n,
+    targets,
+    offlineAfterMs: 3_600_000,
+    hears: () => false,
+    hasStalled: () => false,
+  })
+  t.is(adjustment(targets, presence.lenient(members('v0', 'v2', 'v-', 's1')), 1n), undefined)
+  t.like(adjustment(targets, presence.lenient(members('v0', 'v2', 'v0', 's1')), 1n), { role: 'voter' })
+})
+
 test('a member that starts becomes a voter, else a stand-by, else nothing', (t) => {
   t.is(roleAtStart(targets, members('v', 'p'), 2n), 'standby')
   t.is(roleAtStart(targets, members('v', 'p', 'p'), 3n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v-', 'p'), 4n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 'p'), 4n), 'standby')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 'p1'), 4n), 'voter', 'as the leader wants, for its domain')
+  t.is(roleAtStart(targets, members('v', 'v-', 'v-', 'p'), 4n), undefined, 'it would only raise the majority')
   t.is(roleAtStart(targets, members('v', 'v', 'pf'), 3n), 'standby', 'its disk is full')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 's', 's', 's', 'p'), 7n), undefined)
   t.is(roleAtStart(targets, members('v', 'v', 's'), 3n), undefined, 'the leader promotes it')
@@ -240,6 +262,25 @@ test('in the end the voters are in as many failure domains as can be', async (t)
       if (end.length < 3) return true
       const voters = end.filter((each) => each.role === 'voter' && each.metadata)
       return domains(voters) === Math.min(domains(end), voters.length)
+    }),
+    { numRuns: 2000 },
+  )
+  t.pass()
+})
+
+test('in the end the voters survive any failure domain where that can be, whoever has lost entries', async (t) => {
+  const crowds = fc.array(fc.tuple(fc.constantFrom('v', 's', 'p'), fc.constantFrom('', 'l'), fc.nat(3)), {
+    minLength: 6,
+    maxLength: 11,
+  })
+  const sizesOf = (state: readonly MemberState[]): number[] =>
+    [...Map.groupBy(state, ({ metadata }) => metadata!.failureDomain).values()].map(({ length }) => length)
+  await fc.assert(
+    fc.property(fc.constantFrom(3, 5, 7), crowds, (voters, others) => {
+      const end = settle({ voters, standbys: 2 }, members('v', ...others.map((each) => each.join('')))).at(-1)!
+      const mayFail = (voters - 1) / 2
+      const canBe = sizesOf(end).reduce((sum, size) => sum + Math.min(size, mayFail), 0) >= voters
+      return !canBe || Math.max(...sizesOf(votersOf(end))) <= mayFail
     }),
     { numRuns: 2000 },
   )
