@@ -89,6 +89,7 @@ set(SQLITE_API_OPTIONS SQLITE_ENABLE_SNAPSHOT)
 # Everything that does not know N-API. Files are listed by room; a new file is a new line here.
 add_library(core OBJECT
   native/page_store.cc
+  native/page_caches.cc
   native/page_file.cc
   native/checksum.cc
   native/vfs.cc
@@ -146,6 +147,7 @@ if(DQLITE_NATIVE_TEST)
     native/test_image.cc
     native/test_checksum.cc
     native/test_page_store.cc
+    native/test_page_caches.cc
     native/test_page_file.cc
     native/test_tuple.cc
     native/test_statement.cc

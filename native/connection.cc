@@ -158,6 +158,12 @@ bool Connection::has_own_state() const {
   return has_own_state_ || enforces_foreign_keys == 0;
 }
 
+size_t Connection::CacheBytes() const {
+  int bytes = 0, unused = 0;
+  sqlite3_db_status(db_, SQLITE_DBSTATUS_CACHE_USED, &bytes, &unused, 0);
+  return static_cast<unsigned>(bytes);
+}
+
 void Connection::HideStatements() { sqlite3_create_module(db_, "sqlite_stmt", nullptr, nullptr); }
 
 Connection::~Connection() {
@@ -169,6 +175,7 @@ std::shared_ptr<void> Connection::Close() {
   if (db_ == nullptr) return nullptr;
   assert(!busy_);
   closing_ = true;
+  if (page_caches_ != nullptr) page_caches_->Forget(this);
   // A statement that is finalized half-way commits what it has done. Nobody waits for that any more: undo it.
   if (around_ || !sqlite3_get_autocommit(db_)) dqlite_roll_back(db_);
   if (active_ != nullptr && active_->worker_commits_) database()->EndWorkerCommits();

@@ -13,6 +13,7 @@
 #include <unordered_set>
 #include <vector>
 
+#include "page_caches.h"
 #include "sql_memory.h"
 #include "sqlite3.h"
 #include "sqlite_vfs.h"
@@ -102,6 +103,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
 
   // For a cache that no client has asked for, which nothing empties while the connection is idle.
   bool IsMemoryShort() const;
+  // SQLite's cache of pages. What a statement stands on stays, and what a transaction has changed. Not while busy.
+  size_t CacheBytes() const;
+  void EmptyCache() { sqlite3_db_release_memory(db_); }
 
   // A worker has the connection: nothing may be called but Interrupt, until Finish.
   bool is_busy() const { return busy_; }
@@ -123,6 +127,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void set_loop_turn(std::shared_ptr<LoopTurn> turn) { loop_turn_ = std::move(turn); }
   // Without them nothing is counted.
   void set_costs(std::shared_ptr<StatementCosts> costs) { costs_ = std::move(costs); }
+  // Without them it keeps its cache.
+  void set_page_caches(std::shared_ptr<PageCaches> caches) { page_caches_ = std::move(caches); }
   // What runs now was not begun by JavaScript, and cannot call it: it ends as if it were over its budget.
   void set_without_javascript(bool without) { without_javascript_ = without; }
   // It serves the client of this package: rows say NULL also where a column is declared BOOLEAN or DATETIME, and errors may have
@@ -205,6 +211,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   uint64_t calls_ = 0;  // of OnProgress, within this budget
   std::shared_ptr<LoopTurn> loop_turn_;
   std::shared_ptr<StatementCosts> costs_;
+  std::shared_ptr<PageCaches> page_caches_;
   std::atomic<bool> cancelled_{false};
 };
 

@@ -85,6 +85,7 @@ class EngineCore : public std::enable_shared_from_this<EngineCore> {
   const std::shared_ptr<vfs::Vfs> vfs;
   const std::shared_ptr<engine::Permit> permit = std::make_shared<engine::Permit>();
   const std::shared_ptr<engine::StatementCosts> costs = std::make_shared<engine::StatementCosts>();
+  const std::shared_ptr<engine::PageCaches> page_caches = std::make_shared<engine::PageCaches>();
   // For shared connections. Urgent: to close one the loop waits until its job has noticed the interrupt.
   const std::shared_ptr<WorkerPool> schema_pool = std::make_shared<WorkerPool>(WorkerPool::Urgent{}, 1);
   const int budget_ms;

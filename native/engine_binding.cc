@@ -134,12 +134,14 @@ napi_value EngineDatabase(const Call& call) {
   // What the application brings to SQL may remember its connection.
   if (!core->extends_sql()) {
     shared = std::make_shared<engine::SharedConnections>(
-        [vfs = core->vfs, slot, budget_ms = core->budget_ms, turn = core->SharedLoopTurn(), costs = core->costs] {
+        [vfs = core->vfs, slot, budget_ms = core->budget_ms, turn = core->SharedLoopTurn(), costs = core->costs,
+         page_caches = core->page_caches] {
           engine::Error error;
           auto connection = engine::Connection::Open(vfs, slot, budget_ms, &error);
           if (connection == nullptr) return connection;
           connection->set_loop_turn(turn);
           connection->set_costs(costs);
+          connection->set_page_caches(page_caches);
           return connection;
         },
         core->schema_pool);
@@ -282,6 +284,7 @@ napi_value DatabaseConnect(const Call& call) {
   }
   connection->set_loop_turn(database.core->SharedLoopTurn());
   connection->set_costs(core->costs);
+  connection->set_page_caches(core->page_caches);
   auto requests =
       std::make_shared<engine::DirectRequests>(connection, database.shared, database.writes, database.core->permit);
   auto object = std::make_unique<ConnectionObject>(

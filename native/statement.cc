@@ -493,6 +493,7 @@ Outcome Statement::RunRows(size_t batch_bytes, std::chrono::steady_clock::time_p
 Outcome Statement::Finish(Outcome outcome) {
   Connection* connection = connection_.get();
   assert(active_ && connection->active_ == this);
+  if (connection->page_caches_ != nullptr) connection->page_caches_->NoteUse(connection);
   if (outcome == Outcome::kPart) {
     rows_left_ = true;
     CountCost(outcome);
