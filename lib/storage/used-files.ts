@@ -16,6 +16,8 @@ const periodMs = 30_000
 const stepBytes = 1024 * 1024
 /** Freeing takes at most this part of the disk's time. */
 const timeShare = 0.1
+/** A step that took far longer met a disk, or a process, that stood still. */
+const pauseMsMax = 1000
 
 export interface UsedFilesOptions {
   readonly disk: Disk
@@ -32,7 +34,10 @@ export class UsedFiles {
   /** Paths, the newest last. */
   readonly #kept: string[] = []
   readonly #surplus: string[] = []
+  /** Of one file, which is in neither list. */
   #freeing: Promise<void> | undefined
+  /** What is left of that goes at once. */
+  #isHurried = false
   #count = 0
   #isClosed = false
   #timer: NodeJS.Timeout | undefined
@@ -71,29 +76,32 @@ export class UsedFiles {
     this.#free()
   }
 
-  /** A file with unknown content, now the caller's. The last one put: what the system knows of it is still warm. */
+  /**
+   * A file with unknown content, now the caller's. The last one put: what the system knows of it is still warm. Else one that waits
+   * to be freed, or those would pile up where the log is written faster than that goes.
+   */
   take(): string | undefined {
-    const file = this.#kept.pop()
+    const file = this.#kept.pop() ?? this.#surplus.pop()
     this.#keptMin = Math.min(this.#keptMin, this.#kept.length)
     return file
   }
 
   /** The disk is full: frees everything at once. False: there was nothing. */
   async giveUp(): Promise<boolean> {
-    // The first of the surplus may be about to go in any case.
-    const files = [...this.#kept.splice(0), ...this.#surplus.splice(1)]
+    const [files, freeing] = [[...this.#kept.splice(0), ...this.#surplus.splice(0)], this.#freeing]
     this.#keptMin = 0
+    this.#isHurried = true
+    this.#wake?.()
     for (const file of files) await this.#remove(file)
-    return files.length > 0
+    await freeing
+    return files.length > 0 || freeing !== undefined
   }
 
   /** Frees everything at once. */
   async close(): Promise<void> {
     this.#isClosed = true
     clearTimeout(this.#timer)
-    this.#wake?.()
-    await this.#freeing
-    for (const file of [...this.#kept.splice(0), ...this.#surplus.splice(0)]) await this.#remove(file)
+    await this.giveUp()
   }
 
   #startPeriod(): NodeJS.Timeout | undefined {
@@ -109,36 +117,30 @@ export class UsedFiles {
   }
 
   #free(): void {
-    if (this.#isClosed) return
-    this.#freeing ??= this.#freeSurplus().finally(() => {
-      this.#freeing = undefined
-      if (this.#surplus.length > 0) this.#free()
-    })
-  }
-
-  async #freeSurplus(): Promise<void> {
-    for (let file = this.#surplus[0]; file !== undefined && !this.#isClosed; file = this.#surplus[0]) {
-      try {
-        await this.#shrink(file)
-      } catch (cause) {
-        if (!isMissing(cause)) this.#warn(file, cause)
-      }
-      if (this.#isClosed) return
-      this.#surplus.shift()
-      await this.#remove(file)
-    }
+    if (this.#isClosed || this.#freeing !== undefined) return
+    const file = this.#surplus.shift()
+    if (file === undefined) return
+    this.#isHurried = false
+    this.#freeing = this.#shrink(file)
+      .catch((cause: unknown) => this.#warnUnlessMissing(file, cause))
+      .then(() => this.#remove(file))
+      .finally(() => {
+        this.#freeing = undefined
+        this.#free()
+      })
   }
 
   async #shrink(name: string): Promise<void> {
     const { disk } = this.#options
     const file = await disk.open(name, 'write')
     try {
-      for (let size = await file.size(); size > 0 && !this.#isClosed;) {
+      for (let size = await file.size(); size > 0 && !this.#isHurried;) {
         size = Math.max(0, size - stepBytes)
         const beganMs = performance.now()
         await file.truncate(size)
-        // Nobody would end a pause that begins while the files are being closed.
-        if (!this.#isClosed) await this.#pause((performance.now() - beganMs) * (1 / timeShare - 1))
+        const pauseMs = Math.min(pauseMsMax, (performance.now() - beganMs) * (1 / timeShare - 1))
+        // Nobody would end a pause that begins afterwards.
+        if (!this.#isHurried) await this.#pause(pauseMs)
       }
     } finally {
       await file.close()
@@ -157,13 +159,11 @@ export class UsedFiles {
   }
 
   async #remove(file: string): Promise<void> {
-    await this.#options.disk.unlink(file).catch((cause: unknown) => {
-      if (!isMissing(cause)) this.#warn(file, cause)
-    })
+    await this.#options.disk.unlink(file).catch((cause: unknown) => this.#warnUnlessMissing(file, cause))
   }
 
   /** It costs room until the next start, which cleans temporary names. */
-  #warn(file: string, cause: unknown): void {
-    this.#options.onWarning(diskFailed(`delete ${path.basename(file)}`, cause).message)
+  #warnUnlessMissing(file: string, cause: unknown): void {
+    if (!isMissing(cause)) this.#options.onWarning(diskFailed(`delete ${path.basename(file)}`, cause).message)
   }
 }
