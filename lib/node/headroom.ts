@@ -4,6 +4,7 @@
  */
 import type { Raft } from '../raft/raft.js'
 import type { OpenedDirectory } from '../storage/open.js'
+import type { GrowingPause } from './disk-health.js'
 
 /** For entries that get in although they do not fit, and for the segments that they begin. */
 const marginSegments = 4
@@ -16,6 +17,7 @@ const lookPauseMs = 1000
 
 type Directory = Pick<OpenedDirectory, 'room' | 'freeBytes' | 'segmentBytes'>
 type Backlog = Pick<Raft, 'unappliedBytes' | 'unpersistedBytes'>
+type Pause = Pick<GrowingPause, 'end'>
 
 export class Headroom {
   /** Of entries that are kept out of the log until room is made; 0: none. */
@@ -36,7 +38,8 @@ export class Headroom {
   /** `#takenBytes` at which no slack may be left. */
   #takenBytesMax = Infinity
   #isWritingSnapshot = false
-  #missing: { readonly bytes: number; readonly onRoom: () => void } | undefined
+  /** Pauses that end with so many free bytes. */
+  readonly #missing = new Map<Pause, number>()
 
   constructor(directory: Directory, databases: { readonly bytes: number }, backlog: Backlog) {
     this.#directory = directory
@@ -86,13 +89,15 @@ export class Headroom {
     await snapshot.finally(() => (this.#isWritingSnapshot = false))
   }
 
-  /**
-   * A leader's snapshot of so many bytes has not fitted, which may be far larger than our databases. Counts until the next
-   * measurement. `onRoom`: when that much has become free; never if it seems to be already, as under a quota. Never rejects.
-   */
-  async onNoRoom(bytes: number, onRoom: () => void): Promise<void> {
+  /** A leader's snapshot has not fitted, which may be far larger than our databases. Counts until the next measurement. */
+  onNoRoom(): void {
     this.#slackBytes = -Infinity
-    this.#missing = (await this.#directory.freeBytes()) < bytes ? { bytes, onRoom } : undefined
+  }
+
+  /** Once, when so much has become free; never if it seems to be already, as under a quota. Never rejects. */
+  async endWhenFree(pause: Pause, bytes: number): Promise<void> {
+    if ((await this.#directory.freeBytes()) < bytes) this.#missing.set(pause, bytes)
+    else this.#missing.delete(pause)
   }
 
   /** Measures once for each segment. Raft knows of them already. */
@@ -129,10 +134,7 @@ export class Headroom {
     const formerBytes = this.#isWritingSnapshot ? this.#takenBytesMax : -Infinity
     const neededBytes = databaseBytes + marginSegments * this.#directory.segmentBytes
     const freeBytes = await this.#directory.freeBytes()
-    if (this.#missing !== undefined && freeBytes >= this.#missing.bytes) {
-      this.#missing.onRoom()
-      this.#missing = undefined
-    }
+    for (const [pause, bytes] of this.#missing) if (freeBytes >= bytes && this.#missing.delete(pause)) pause.end()
     const slackBytes = freeBytes - neededBytes
     // An entry takes its size when it is stored, and may add as much to the databases when it is applied.
     const moreBytes = (slackBytes - unpersistedBytes - unappliedBytes) / 2

@@ -274,6 +274,8 @@ export class SnapshotKeeper {
     const { disk, directory, clock, onWarning } = this.#options
     const fate = isFull(error) ? 'found no room' : 'was given up'
     const pauseMs = disk.takePause.begin(clock())
+    // No entry waits during the pause: the log would take the room that comes, and then no snapshot fits ever again.
+    if (isFull(error)) void this.#headroom.endWhenFree(disk.takePause, this.#contentBytes)
     onWarning(
       `a snapshot of ${this.#contentBytes} bytes ${fate} in ${directory.dir}, so the log is not cut: ` +
         `${error.message}; the next attempt comes in ${pauseMs} ms`,
@@ -333,7 +335,7 @@ export class SnapshotKeeper {
     const isMuch = (isTaking ? this.#bytesSince : 0) + raft.unappliedBytes + bytes > graceBytes
     const waits = isMuch && !this.#headroom.fits(bytes) && this.#canMakeRoom(soonBytes)
     if (waits) this.#headroom.wantedBytes = bytes
-    else if (!isTaking) this.#headroom.wantedBytes = 0
+    else if (!isTaking || this.#headroom.fits(this.#headroom.wantedBytes)) this.#headroom.wantedBytes = 0
     return !waits
   }
 
@@ -380,7 +382,8 @@ export class SnapshotKeeper {
       if (!isFull(error)) return this.#notStoredWarning.isDue(clock()) ? onWarning(notStored) : undefined
       const pauseMs = disk.pauseReceiving(clock(), { lackedRoom: true })
       onWarning(`${notStored}; the next one is taken in ${pauseMs} ms. ${ifNoRoomComes}`)
-      void this.#headroom.onNoRoom(contentBytes, () => disk.receivePause.end())
+      this.#headroom.onNoRoom()
+      void this.#headroom.endWhenFree(disk.receivePause, contentBytes)
       return
     }
     if (!isRunning() || this.#hasReceived()) {

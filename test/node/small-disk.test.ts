@@ -388,6 +388,50 @@ test.serial('nor is room that they take while a snapshot is written', async (t) 
   })
 })
 
+test.serial('room that comes after snapshots have failed goes to the next one, not to the log', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { nodes, disks, warnings, write } = await started(cluster, 1, 60, { snapshotThreshold: 20 })
+    const { platters } = disks[0]!
+    await write(60)
+    await cluster.world.run(70_000)
+    platters.capacityBytes = platters.usedBytes + 800 * KiB
+    await write(20)
+    await cluster.world.run(70_000)
+    t.true(warnings.filter((text) => text.includes('found no room')).length > 4)
+    const { snapshotsTaken } = nodes[0]!.metrics()
+    platters.capacityBytes += 3000 * KiB
+    await cluster.world.run(2500)
+    await t.notThrowsAsync(write(200))
+    t.true(nodes[0]!.metrics().snapshotsTaken > snapshotsTaken)
+  })
+})
+
+test.serial(
+  'a write that has waited for a moment does not make the disk full for the rest of a snapshot',
+  async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { client, nodes, disks, write } = await started(cluster, 1, 20, {
+        snapshotThreshold: 20,
+        slowDiskMs: 10_000,
+      })
+      const disk = disks[0]!
+      disk.freeBytesMax = 100_000 * KiB
+      delaySnapshots(disk, 60_000)
+      await write(20)
+      disk.freeBytesMax = 0
+      await cluster.world.run(2500)
+      await cluster.do(async () => {
+        setTimeout(() => (disk.freeBytesMax = 100_000 * KiB), 200)
+        await client.exec(rewrite)
+      })
+      await cluster.world.run(10_000)
+      t.like({ ...nodes[0]!.metrics(), ...nodes[0]!.status }, { snapshotsTaken: 0, disk: 'good' })
+    })
+  },
+)
+
 test.serial('while nothing is written, others may take all room for a time, and the log is kept', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
