@@ -161,9 +161,11 @@ export function alertOf({ code = '' }: NodeJS.ErrnoException): string | undefine
  * certificate when we have begun to send, and reads nothing of that if it refuses. Undefined: any other break.
  */
 export function lateRefusal(address: string, cause: NodeJS.ErrnoException): DqliteError | undefined {
-  const isOfCertificate = alertOf(cause) !== undefined && /CERTIFICATE|UNKNOWN_CA/.test(cause.code!)
-  return isOfCertificate ? noTls(address, explain(cause), cause) : undefined
+  return alertsOfHandshakes.test(cause.code ?? '') ? noTls(address, explain(cause), cause) : undefined
 }
+
+/** RFC 8446 §6.2. `decrypt_error` is a wrong signature, as of another authority with the same name. */
+const alertsOfHandshakes = /_ALERT_.*(?:CERTIFICATE|UNKNOWN_CA|DECRYPT_ERROR|ACCESS_DENIED|HANDSHAKE_FAILURE)/
 
 // -------------------------------------------------------------------------------------------------------- who it is
 

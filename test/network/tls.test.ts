@@ -13,7 +13,7 @@ import { dial } from '../../lib/network/dial.js'
 import { Listener, type ListenerOptions, type PeerConnection } from '../../lib/network/listener.js'
 import { TlsAcceptor } from '../../lib/network/tls-acceptor.js'
 import { limitHandshakes } from '../../lib/network/tls-limits.js'
-import { tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
+import { lateRefusal, tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
 import { Authority } from '../support/certificates.js'
 import { closed, connectTo, rawServer, until } from './sockets.js'
 
@@ -663,4 +663,13 @@ test('who is refused is not waited for, if what he has shown takes much memory',
   }
   await until(() => accepted[1]!.destroyed, 'the end of the large one')
   t.false(accepted[0]!.destroyed)
+})
+
+test('only an alert of a handshake says afterwards that nothing was read', (t) => {
+  const outcomes = [
+    'TLSV13_ALERT_CERTIFICATE_REQUIRED',
+    'TLSV1_ALERT_DECRYPT_ERROR',
+    'SSL/TLS_ALERT_BAD_RECORD_MAC',
+  ].map((alert) => lateRefusal('there', Object.assign(new Error(alert), { code: `ERR_SSL_${alert}` }))?.retryable)
+  t.deepEqual(outcomes, [false, false, undefined])
 })
