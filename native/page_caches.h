@@ -1,5 +1,5 @@
-// Which connections keep SQLite's cache of pages: the most recently used. A cache only saves copies of pages that are in memory
-// anyway, and nothing else empties that of a client which is idle, or does not read: half a megabyte for each of thousands.
+// Which connections keep SQLite's cache of pages: the most recently used. A cache only saves copies of pages, or reads of the page
+// file, and nothing else empties that of a client which is idle, or does not read: half a megabyte for each of thousands.
 //
 // Knows sizes and the order of use. Does not know statements, nor what a connection is waiting for.
 #pragma once
