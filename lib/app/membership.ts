@@ -459,20 +459,22 @@ export class Membership {
   async #adjust(): Promise<number> {
     const { identity, targets, rolesAdjustmentMs, isLeading } = this.#options
     const { signal } = (this.#office = new AbortController())
+    // Until it has failed: a member that can never get its vote must not keep all other changes waiting.
+    let spreads = true
     for (let changes = 0; changes < changesMax && isLeading() && !this.#isStopping(); changes++) {
       const members = await this.#askMembers()
       await this.#write(members)
       const described = this.#presence.withoutMute(
         await this.#inquiry.withoutMistaken(members, await this.#inquiry.states(members)),
       )
-      const pauseMs = isWanting(described) ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
+      const pauseMs = isWanting(described) || !spreads ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
       if (this.#isSettled(described)) {
         this.#presence.onNobodyFull()
         return pauseMs
       }
       const states = await this.#inquiry.withHealth(members, described)
       const lenient = this.#presence.lenient(this.#presence.withFullness(states))
-      const change = adjustment(targets, lenient, identity.id)
+      const change = adjustment(targets, lenient, identity.id, spreads)
       if (change === undefined) return Math.min(await this.#place(states, signal), pauseMs)
       this.#placement.lookAway()
       if (change.role === 'spare' && this.#mayPredecessorLeave(states)) return Math.min(watchMs, pauseMs)
@@ -481,8 +483,9 @@ export class Membership {
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
       // And from one alone: what has failed may have happened.
       const candidates = change.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
-      if (!(await this.#assignFirst(change.role, candidates, signal)))
-        return candidates.length > 0 ? Math.min(watchMs, pauseMs) : pauseMs
+      if (await this.#assignFirst(change.role, candidates, signal)) continue
+      if (change.isSpreading !== true) return candidates.length > 0 ? Math.min(watchMs, pauseMs) : pauseMs
+      spreads = false
     }
     return rolesAdjustmentMs
   }

@@ -43,6 +43,8 @@ export interface Health {
 export interface RoleChange {
   readonly role: Role
   readonly candidates: readonly ServerId[]
+  /** It is only for the sake of failure domains. */
+  readonly isSpreading?: true
 }
 
 /** With fewer members the loss of any voter stops the cluster: a second one has the data, and no vote. */
@@ -153,11 +155,12 @@ function spreaders(targets: RoleTargets, online: readonly Online[]): Online[] {
 export const secondVoters = (candidates: readonly MemberState[]): MemberState[] =>
   withRoom(candidates.filter(isOnline)).sort((a, b) => Number(a.role === 'spare') - Number(b.role === 'spare'))
 
-/** The next change that the leader should make; undefined: all is well, or as well as it can be. */
+/** The next change that the leader should make; undefined: all is well, or as well as it can be. Unless it `spreads`: any other. */
 export function adjustment(
   targets: RoleTargets,
   members: readonly MemberState[],
   leader: ServerId,
+  spreads = true,
 ): RoleChange | undefined {
   if (members.length < 2) return undefined
   const online = members.filter(isOnline)
@@ -176,8 +179,8 @@ export function adjustment(
     )
 
   // Those that are gone go first: a candidate that fails again and again would keep them their votes.
-  const spreading = offlineVoters.length === 0 ? change('voter', spreaders(targets, online)) : undefined
-  if (spreading !== undefined) return spreading
+  const spreading = spreads && offlineVoters.length === 0 ? change('voter', spreaders(targets, online)) : undefined
+  if (spreading !== undefined) return { ...spreading, isSpreading: true }
 
   if (voters.length < targets.voters) {
     const candidates = bestFirst(withRoom([...standbys, ...spares]), domainsOf(voters))
@@ -251,9 +254,9 @@ export function roleAtStart(targets: RoleTargets, members: readonly MemberState[
   const online = members.filter(isOnline)
   const count = (role: Role): number => online.filter((each) => each.role === role).length
   if (count('voter') < targets.voters && !isFull(member)) return 'voter'
-  if (count('standby') >= targets.standbys) return undefined
   // The leader is about to give it a vote, and to take another one's for it. To ask for less would take this one's, too.
-  return spreaders(targets, online).some(({ id }) => id === self) ? 'voter' : 'standby'
+  if (spreaders(targets, online).some(({ id }) => id === self)) return 'voter'
+  return count('standby') < targets.standbys ? 'standby' : undefined
 }
 
 /** Who takes over the role of a member that leaves; undefined: nobody can, or there is nothing to take over. */
@@ -287,5 +290,10 @@ export function wouldTakeMajority(members: readonly MemberState[], self: ServerI
 
 /** What `adjustment` may leave to be desired, though it has nothing to suggest: worth another look soon. */
 export function isWanting(members: readonly MemberState[]): boolean {
-  return members.length >= membersMin && members.some((each) => !isOnline(each) && each.role !== 'spare')
+  const away = members.filter((each) => !isOnline(each))
+  if (members.length < membersMin || away.length === 0) return false
+  if (away.some(({ role }) => role !== 'spare')) return true
+  // Nobody tells of a spare that is back, and it may be of the failure domain without which the voters do not survive another.
+  const voters = members.filter(isOnline).filter(({ role }) => role === 'voter')
+  return domainsOf(voters).size === 2 || crowding(voters) > 0
 }

@@ -311,6 +311,24 @@ test('the third member has the stand-by promoted before itself: if it dies meanw
   t.deepEqual(await adjust(t, 2, { members: three }, third), ['2 voter', '3 voter'])
 })
 
+test('a vote for another failure domain that cannot be given keeps no other role waiting', async (t) => {
+  const asked: string[] = []
+  const client: Partial<Client> = {
+    members: () => Promise.resolve(members),
+    leader: () => Promise.resolve(members[0]!),
+    describe: ({ address } = {}) => Promise.resolve({ failureDomain: idAt(address) === '5' ? 2n : 1n, weight: 0n }),
+    assign: (id, role) => {
+      asked.push(`${id} ${role}`)
+      return Promise.reject(new DqliteError('TIMEOUT', 'it does not catch up'))
+    },
+  }
+  const membership = membershipOf(client, { dir: temporaryDirectory(t), targets: { voters: 3, standbys: 1 } })
+  t.teardown(() => membership.stop())
+  membership.start(() => undefined)
+  await until(() => asked.length >= 4, 'four changes')
+  t.deepEqual(asked.slice(0, 4), ['5 voter', '4 standby', '5 standby', '5 voter'])
+})
+
 test('a spare that does not answer is not waited for, whatever its failure domain', async (t) => {
   t.deepEqual(await adjust(t, 1, { members, silent: [4n] }), ['5 standby'])
 })

@@ -103,9 +103,15 @@ test('a full disk is not replaced so that one failure domain has the majority of
 
 test('a failure domain with the majority of five voters gives up a vote, though another voter has lost entries', (t) => {
   const next = (...state: string[]): unknown => adjustment({ voters: 5, standbys: 3 }, members(...state), 1n)
-  t.deepEqual(next('v1', 'v1', 'v1', 'v2', 'v3', 's1', 's2'), { role: 'voter', candidates: [7n] })
+  t.deepEqual(next('v1', 'v1', 'v1', 'v2', 'v3', 's1', 's2'), { role: 'voter', candidates: [7n], isSpreading: true })
   t.like(next('v1', 'v1', 'v1', 'v2', 'v3', 's1', 'vl2'), { role: 'spare', candidates: [2n] })
   t.is(next('v1', 'v1', 'v1', 'v1', 'v2', 's2'), undefined, 'of two domains one has it anyway')
+})
+
+test('a spare that is away is looked for only while a further failure domain would help', (t) => {
+  const wants = (state: string): boolean => isWanting(members(...state.split(' ')))
+  t.deepEqual(['v1 v1 v2 p-', 'v1 v1 v1 v2 v3 p-'].map(wants), [true, true])
+  t.deepEqual(['v1 v1 v2 p1', 'v1 v2 v3 p-', 'v v v p-'].map(wants), [false, false, false])
 })
 
 test('no vote moves to another failure domain while a voter is waited for', (t) => {
@@ -126,6 +132,11 @@ test('a member that starts becomes a voter, else a stand-by, else nothing', (t) 
   t.is(roleAtStart(targets, members('v', 'v', 'v-', 'p'), 4n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 'p'), 4n), 'standby')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 'p1'), 4n), 'voter', 'as the leader wants, for its domain')
+  t.is(
+    roleAtStart({ voters: 3, standbys: 0 }, members('v', 'v', 'v', 'p1'), 4n),
+    'voter',
+    'also if none shall stand by',
+  )
   t.is(roleAtStart(targets, members('v', 'v-', 'v-', 'p'), 4n), undefined, 'it would only raise the majority')
   t.is(roleAtStart(targets, members('v', 'v', 'pf'), 3n), 'standby', 'its disk is full')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 's', 's', 's', 'p'), 7n), undefined)
