@@ -88,6 +88,8 @@ export class SnapshotKeeper {
   #growth: number
   /** One found no room, or was given up. */
   #isOwed = false
+  /** `#bytesSince` when the last one failed; Infinity: not for lack of room. */
+  #bytesAtNoRoom = Infinity
   /** Or the log is being cut. */
   #taking: Promise<void> | undefined
   readonly #headroom: Headroom
@@ -134,7 +136,7 @@ export class SnapshotKeeper {
 
   /** Between two applies. */
   takeIfDue(applied: Index): void {
-    const { directory, disk, clock, isRunning } = this.#options
+    const { directory, clock, isRunning } = this.#options
     if (this.#taking !== undefined || !isRunning()) return
     const needsCut = this.#headroom.isShort || this.#isFragmented
     if (needsCut && (this.#cutAt < this.#lastIndex || clock() >= this.#cutAgainAtMs))
@@ -143,7 +145,7 @@ export class SnapshotKeeper {
     if (entries <= 0 || !(this.#isDue(entries) || this.#isDueSooner())) return
     // A leader's disk may be behind the others' at every apply. It is enough that the log has been given the entry: a snapshot
     // gets its name when all of that is in closed segments.
-    if (applied > directory.log.lastIndex || !disk.takePause.isOver(clock())) return
+    if (applied > directory.log.lastIndex || this.#isPausing) return
     const snapshot = this.#describe(applied)
     if (snapshot !== undefined) this.#begin(this.#take(snapshot))
   }
@@ -235,7 +237,7 @@ export class SnapshotKeeper {
       // It is removed, the log stays as it is.
       this.#bytesSince += logBytes
       this.#isOwed = true
-      if (isRunning()) this.#postpone(error)
+      if (isRunning() && !(isFull(error) && (await this.#dropOlder()))) this.#postpone(error)
     }
   }
 
@@ -270,15 +272,34 @@ export class SnapshotKeeper {
     }
   }
 
+  /** True: there is more room now. Only once the log is cut, without which that snapshot cannot replace the newest anyway. */
+  async #dropOlder(): Promise<boolean> {
+    const { directory, onWarning } = this.#options
+    if (this.#cutAt < this.#lastIndex || !(await directory.snapshots.dropOlder())) return false
+    onWarning(
+      `the older of two snapshots is deleted: the next one found no room beside it in ${directory.dir}; free some`,
+    )
+    return true
+  }
+
+  /**
+   * No entry waits meanwhile: the log would take what room comes, and then no snapshot fits ever again. So a pause for lack of room
+   * also ends when enough is free; and, as a quota does not tell, nor how well the databases compress, when the log has grown.
+   */
+  get #isPausing(): boolean {
+    const { disk, clock } = this.#options
+    return !disk.takePause.isOver(clock()) && !this.#headroom.isWorthSnapshot(this.#bytesSince - this.#bytesAtNoRoom)
+  }
+
   #postpone(error: Error): void {
     const { disk, directory, clock, onWarning } = this.#options
     const fate = isFull(error) ? 'found no room' : 'was given up'
     const pauseMs = disk.takePause.begin(clock())
-    // No entry waits during the pause: the log would take the room that comes, and then no snapshot fits ever again.
+    this.#bytesAtNoRoom = isFull(error) ? this.#bytesSince : Infinity
     if (isFull(error)) void this.#headroom.endWhenFree(disk.takePause, this.#contentBytes)
     onWarning(
       `a snapshot of ${this.#contentBytes} bytes ${fate} in ${directory.dir}, so the log is not cut: ` +
-        `${error.message}; the next attempt comes in ${pauseMs} ms`,
+        `${error.message}; the next attempt comes within ${pauseMs} ms`,
     )
   }
 
@@ -340,11 +361,11 @@ export class SnapshotKeeper {
   }
 
   #canMakeRoom(soonBytes: number): boolean {
-    const { raft, disk, directory, clock } = this.#options
+    const { raft, directory } = this.#options
     // Too late: a snapshot may itself be waiting for the log (decision 13).
     if (directory.room.isFull) return false
     if (this.#taking !== undefined || this.#cutAt < this.#lastIndex) return true
-    if (!disk.takePause.isOver(clock()) || !this.#headroom.isWorthSnapshot(this.#bytesSince + soonBytes)) return false
+    if (this.#isPausing || !this.#headroom.isWorthSnapshot(this.#bytesSince + soonBytes)) return false
     return soonBytes > 0 || this.#describe(raft.lastApplied) !== undefined
   }
 

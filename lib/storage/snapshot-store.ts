@@ -97,6 +97,8 @@ export interface SnapshotStore {
   ): Promise<ReceivedSnapshot>
   /** Somebody waits for what is being written: its rate is not limited any more. */
   hurry(): void
+  /** Frees all but the newest, at once. False: there is no other. Never rejects. */
+  dropOlder(): Promise<boolean>
 }
 
 /** Pieces are collected up to this before they are written: each write costs a turn of the loop, and wakes a thread. */
@@ -288,6 +290,21 @@ export class DiskSnapshotStore implements SnapshotStore {
     for (const pace of this.#paces) pace.end()
   }
 
+  dropOlder(): Promise<boolean> {
+    return this.#inTurn(async () => {
+      if (this.#names.length < 2) return false
+      await this.#removeOld(1)
+      await this.#usedContent.giveUp()
+      return true
+    })
+  }
+
+  #inTurn<T>(act: () => Promise<T>): Promise<T> {
+    const run = this.#turn.then(act)
+    this.#turn = run.catch(() => undefined) // told to who asked
+    return run
+  }
+
   async close(): Promise<void> {
     this.hurry()
     await this.#turn
@@ -402,7 +419,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     temporary: string,
     barrier = (): Promise<unknown> => this.#log.barrier(),
   ): Promise<void> {
-    const published = this.#turn.then(async () => {
+    return this.#inTurn(async () => {
       const { index, term } = description.last
       const before = this.#names.at(-1)
       let timestampMs = this.#disk.monotonicMs()
@@ -431,10 +448,8 @@ export class DiskSnapshotStore implements SnapshotStore {
       }
       this.#names.push(name)
       this.#newest = { name, description, contentBytes }
-      await this.#removeOld()
+      await this.#removeOld(snapshotsKept)
     })
-    this.#turn = published.catch(() => undefined) // told to who asked
-    return published
   }
 
   /** After a failure, which is the one to tell. Each stays as long as the one before it does. */
@@ -446,9 +461,9 @@ export class DiskSnapshotStore implements SnapshotStore {
     }
   }
 
-  async #removeOld(): Promise<void> {
+  async #removeOld(kept: number): Promise<void> {
     try {
-      while (this.#names.length > snapshotsKept) {
+      while (this.#names.length > kept) {
         const oldest = this.#names[0]!
         const name = snapshotFileName(oldest)
         // Metadata first: without it the content is no snapshot.

@@ -477,7 +477,7 @@ test('a snapshot whose temporary file somebody deletes is given up, and the node
   deleteFirstSnapshot(disk)
   for (let a = 0; warnings.length + failures.length === 0; a++) await insert(client, a, 5000)
   t.deepEqual(failures, [])
-  t.regex(warnings.join(), /was given up in \/memory, so the log is not cut: .*ENOENT.*the next attempt comes in/)
+  t.regex(warnings.join(), /was given up in \/memory, so the log is not cut: .*ENOENT.*the next attempt comes within/)
   await insert(client, -1)
 })
 

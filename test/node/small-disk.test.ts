@@ -36,7 +36,17 @@ async function started(cluster: VirtualCluster, size: number, rows: number, more
   const untilFull = async (): Promise<void> => {
     while (nodes[0]!.status.disk !== 'full') await write(1)
   }
-  return { options, client, nodes, disks, warnings, write, untilFull }
+  /** Five writes a second, whatever becomes of them. Gives how many have failed. */
+  const load = (seconds: number) =>
+    cluster.do(async () => {
+      let failed = 0
+      for (let i = 0; i < 5 * seconds; i++)
+        await writeOne()
+          .catch(() => failed++)
+          .then(() => pause(200))
+      return failed
+    })
+  return { options, client, nodes, disks, warnings, write, untilFull, load }
 }
 
 function delaySnapshots(disk: SlowDisk, delayMs: number): void {
@@ -391,19 +401,51 @@ test.serial('nor is room that they take while a snapshot is written', async (t) 
 test.serial('room that comes after snapshots have failed goes to the next one, not to the log', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
-    const { nodes, disks, warnings, write } = await started(cluster, 1, 60, { snapshotThreshold: 20 })
+    const { nodes, disks, warnings, write } = await started(cluster, 1, 60)
     const { platters } = disks[0]!
     await write(60)
-    await cluster.world.run(70_000)
     platters.capacityBytes = platters.usedBytes + 800 * KiB
     await write(20)
     await cluster.world.run(70_000)
     t.true(warnings.filter((text) => text.includes('found no room')).length > 4)
-    const { snapshotsTaken } = nodes[0]!.metrics()
     platters.capacityBytes += 3000 * KiB
     await cluster.world.run(2500)
+    t.is(nodes[0]!.metrics().snapshotsTaken, 1)
     await t.notThrowsAsync(write(200))
-    t.true(nodes[0]!.metrics().snapshotsTaken > snapshotsTaken)
+  })
+})
+
+test.serial('so it does under a quota, of which nothing tells', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const limits = { snapshotThreshold: 20, snapshotTrailing: 20, snapshotLogBytesMax: 1024 * KiB }
+    const { disks, write, load } = await started(cluster, 1, 60, limits)
+    const { platters } = disks[0]!
+    disks[0]!.freeBytes = async () => Infinity
+    platters.capacityBytes = 6000 * KiB
+    await write(200)
+    await cluster.world.run(70_000)
+    platters.capacityBytes = platters.usedBytes + 1500 * KiB
+    await write(60)
+    await cluster.world.run(130_000)
+    platters.capacityBytes = 6000 * KiB
+    t.is(await load(60), 0)
+  })
+})
+
+test.serial('where the log has taken the room of a snapshot, the older one gives its own', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { disks, warnings, write, load } = await started(cluster, 1, 60)
+    const { platters } = disks[0]!
+    platters.capacityBytes = 4000 * KiB
+    await write(300)
+    platters.capacityBytes = 3300 * KiB
+    await load(30)
+    platters.capacityBytes = 4000 * KiB
+    await load(30)
+    t.is(await load(10), 0)
+    t.true(warnings.includes('the older of two snapshots is deleted'))
   })
 })
 

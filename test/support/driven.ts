@@ -99,6 +99,7 @@ export function driven(
       newest: undefined as SnapshotDescription | undefined,
       newestBytes: 0,
       hurry: () => undefined,
+      dropOlder: async () => false,
       take: ({ last }: SnapshotDescription) => work(`take ${last.index}`),
       receive: async (description: SnapshotDescription) => {
         const { index } = description.last
