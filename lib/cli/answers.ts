@@ -46,6 +46,8 @@ export interface Answer {
   readonly servers: readonly Server[]
   /** Absent: it is a member of C dqlite, which cannot say. */
   readonly figures?: Figures
+  /** Absent: it was not asked, or does not say. */
+  readonly failureDomain?: bigint | undefined
 }
 
 export const isAsNew = (one: Figures, other: Figures): boolean =>

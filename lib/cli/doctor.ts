@@ -163,6 +163,7 @@ async function doctorCluster(flags: DoctorFlags): Promise<void> {
     answerTimeoutMs,
     electionMs,
     triesWays: true,
+    asksDomains: true,
     dial: dialFrom(flags),
   })
   if (diagnosis.verdict !== 'healthy') process.exitCode = attention

@@ -244,10 +244,25 @@ function judgeHealthy(survey: Survey, leader: Answer): Judgement {
   })
   if (unable.length > 0)
     todo.push(`Standbys whose disks are full or stand still could not replace a voter now: ${names(unable)}.`)
+  todo.push(...sayCrowded(survey))
   const ending = view.filter((one) => answering(one)?.figures?.certificate?.isEnding === true)
   if (ending.length > 0) todo.push(`Renew the certificates of ${names(ending)}.`)
   const nothing = sayMisnamed(survey) === '' ? 'Nothing to do.' : 'Nothing else to do.'
   return judged('healthy', `${leader.address} leads and all ${sayCount(survey)}. ${todo.join(' ') || nothing}`)
+}
+
+/** Only where other members could help it: of two failure domains one always has the majority. */
+function sayCrowded({ view, voters, majority, answering }: Survey): string[] {
+  const mayFail = voters.length - majority
+  const domains = Map.groupBy(view, (one) => answering(one)?.failureDomain)
+  domains.delete(undefined)
+  const usable = domains.values().reduce((sum, { length }) => sum + Math.min(length, mayFail), 0)
+  if (usable < voters.length) return []
+  return [...domains].flatMap(([domain, members]) => {
+    const { length } = members.filter(({ role }) => role === 'voter')
+    if (length <= mayFail) return []
+    return `It would stop with failure domain ${domain}, which has ${length} of the voters: give votes to members elsewhere, or wait until Apps have.`
+  })
 }
 
 function judgeLeaderless(survey: Survey): Judgement {

@@ -5,9 +5,10 @@
  */
 import { Deadline } from '../client/deadline.js'
 import { addressesToAsk, Discovery, membersAt } from '../client/discovery.js'
+import type { Session } from '../client/session.js'
 import { metricsFormat, waysFormat } from '../codec/client-protocol.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
-import { DqliteError, messageOf } from '../errors.js'
+import { DqliteError, ifAnswered, messageOf } from '../errors.js'
 import { dial, type Dial } from '../network/dial.js'
 import { Credentials } from '../network/credentials.js'
 import { tlsDial } from '../network/tls.js'
@@ -32,6 +33,8 @@ export interface SurveyOptions {
   readonly ledMs?: number
   /** Voters of a cluster that seems healthy are asked to connect to each other, as an election would need it. */
   readonly triesWays?: boolean
+  /** Then all are asked for their failure domains, too. */
+  readonly asksDomains?: boolean
   /** `dialFrom`; default: without TLS. */
   readonly dial?: Dial
 }
@@ -66,7 +69,8 @@ export async function surveyCluster(
     ledSinceMs = diagnosis.leader === undefined ? undefined : (ledSinceMs ?? nowMs)
     const isOver = nowMs > Math.min(startMs + electionMs, (ledSinceMs ?? Infinity) + ledMs)
     if (diagnosis.verdict === 'healthy' && options.triesWays === true) {
-      const tried = await withWays(answers, diagnosis, options)
+      let tried = await withWays(answers, diagnosis, options)
+      if (options.asksDomains === true) tried = await withDomains(tried, options)
       return { answers: tried, diagnosis: judgeSurvey(tried) }
     }
     if (!diagnosis.mayPass || isOver) return { answers, diagnosis }
@@ -95,6 +99,21 @@ function withWays(
   )
 }
 
+function withDomains(answers: readonly MemberAnswer[], options: SurveyOptions): Promise<MemberAnswer[]> {
+  const discovery = discoveryOf(options)
+  const describe = (address: string) =>
+    inSession(discovery, address, options.answerTimeoutMs, (session, deadline) =>
+      session.request({ type: 'describe', format: 0n }, 'metadata', deadline),
+    )
+  return Promise.all(
+    answers.map(async (answer) =>
+      answer.problem === undefined
+        ? { ...answer, failureDomain: (await ifAnswered(describe(answer.address)))?.failureDomain }
+        : answer,
+    ),
+  )
+}
+
 async function askAll(options: SurveyOptions): Promise<MemberAnswer[]> {
   const { addresses, answerTimeoutMs } = options
   const discovery = discoveryOf(options)
@@ -116,36 +135,39 @@ async function askAll(options: SurveyOptions): Promise<MemberAnswer[]> {
   return [...answers.values()]
 }
 
-async function ask(
+function ask(discovery: Discovery, address: string, timeoutMs: number, format = metricsFormat): Promise<MemberAnswer> {
+  return inSession(discovery, address, timeoutMs, async (session, deadline) => {
+    const leader = await session.request({ type: 'leader' }, 'server', deadline)
+    deadline.restart()
+    const servers = await membersAt(session, deadline)
+    deadline.restart()
+    const startMs = performance.now()
+    const json = await session.metrics(deadline, format)
+    return {
+      address,
+      answerMs: performance.now() - startMs,
+      ...(json !== undefined && { figures: decodeNodeMetrics(json) }),
+      servers,
+      ...(leader.address !== '' && { leader: { id: leader.id, address: leader.address } }),
+    }
+  }).catch((error: unknown) => ({ address, servers: [], problem: messageOf(error) }))
+}
+
+/** `timeoutMs` to connect, and as much again for `use`. */
+async function inSession<T>(
   discovery: Discovery,
   address: string,
   timeoutMs: number,
-  format = metricsFormat,
-): Promise<MemberAnswer> {
+  use: (session: Session, deadline: Deadline) => Promise<T>,
+): Promise<T> {
   const deadline = new Deadline({ timeoutMs, what: `asking ${address}` })
+  let session: Session | undefined
   try {
-    const session = await discovery.connectTo(address, deadline)
-    try {
-      deadline.restart()
-      const leader = await session.request({ type: 'leader' }, 'server', deadline)
-      deadline.restart()
-      const servers = await membersAt(session, deadline)
-      deadline.restart()
-      const startMs = performance.now()
-      const json = await session.metrics(deadline, format)
-      return {
-        address,
-        answerMs: performance.now() - startMs,
-        ...(json !== undefined && { figures: decodeNodeMetrics(json) }),
-        servers,
-        ...(leader.address !== '' && { leader: { id: leader.id, address: leader.address } }),
-      }
-    } finally {
-      session.close()
-    }
-  } catch (error) {
-    return { address, servers: [], problem: messageOf(error) }
+    session = await discovery.connectTo(address, deadline)
+    deadline.restart()
+    return await use(session, deadline)
   } finally {
+    session?.close()
     deadline.dispose()
   }
 }

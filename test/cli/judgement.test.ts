@@ -510,6 +510,15 @@ test('a member at whose address another one answers is missing', (t) => {
   t.is(judgeSurvey(alone).verdict, 'noMajority')
 })
 
+test('a failure domain that the cluster would not survive is named, if other members could help that', (t) => {
+  const four = serversOf('voter', 'voter', 'voter', 'standby')
+  const advice = (...domains: (bigint | undefined)[]): string =>
+    judgeSurvey(answers(four, [1, 1, 1, 1]).map((one, i) => ({ ...one, failureDomain: domains[i] }))).advice
+  t.regex(advice(7n, 7n, 2n, 3n), /would stop with failure domain 7, which has 2 of the voters/)
+  for (const text of [advice(7n, 2n, 3n, 7n), advice(7n, 7n, 2n, 2n), advice(7n, 7n, 2n), advice()])
+    t.regex(text, /Nothing to do/)
+})
+
 test('a certificate that is ending is remarked on', (t) => {
   const given = withFigures(answers(three, [1, 1, 1]), [
     { state: 'leader', certificate: { leftMs: 5_000_000, isEnding: false } },

@@ -270,3 +270,10 @@ test('members whose timing differs are remarked on', async (t) => {
   const { diagnosis } = await surveyCluster({ addresses: [nodes[0]!.address], answerTimeoutMs: 10_000, electionMs: 0 })
   t.regex(diagnosis.remarks.join('\n'), /election timeouts differ \(3000 ms at \S+, 6000 ms at \S+\)/)
 })
+
+test('the doctor asks members for their failure domains', async (t) => {
+  const nodes = await startNodes(t, 4, (id) => ({ limits, failureDomain: BigInt(Math.max(2, id)) }))
+  await clientOf(t, nodes).assign(4, 'standby')
+  const { stdout } = await dqlite('doctor', '-s', nodes[0]!.address)
+  t.regex(stdout, /healthy: .* would stop with failure domain 2, which has 2 of the voters/)
+})
