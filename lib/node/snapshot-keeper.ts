@@ -106,6 +106,7 @@ export class SnapshotKeeper {
   /** A peer may send what cannot be stored as fast as it likes. */
   readonly #notStoredWarning = new Seldom()
   readonly #notCutWarning = new Seldom()
+  readonly #droppedWarning = new Seldom(shortageWarningPauseMs)
   readonly #shortageWarning = new Seldom(shortageWarningPauseMs)
 
   constructor(options: SnapshotKeeperOptions) {
@@ -274,11 +275,12 @@ export class SnapshotKeeper {
 
   /** True: there is more room now. Only once the log is cut, without which that snapshot cannot replace the newest anyway. */
   async #dropOlder(): Promise<boolean> {
-    const { directory, onWarning } = this.#options
+    const { directory, clock, onWarning } = this.#options
     if (this.#cutAt < this.#lastIndex || !(await directory.snapshots.dropOlder())) return false
-    onWarning(
-      `the older of two snapshots is deleted: the next one found no room beside it in ${directory.dir}; free some`,
-    )
+    if (this.#droppedWarning.isDue(clock()))
+      onWarning(
+        `the older of two snapshots is deleted: the next one found no room beside it in ${directory.dir}; free some`,
+      )
     return true
   }
 

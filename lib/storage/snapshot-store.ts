@@ -97,7 +97,7 @@ export interface SnapshotStore {
   ): Promise<ReceivedSnapshot>
   /** Somebody waits for what is being written: its rate is not limited any more. */
   hurry(): void
-  /** Frees all but the newest, at once. False: there is no other. Never rejects. */
+  /** Frees all but the newest, at once. False: there is no other, or that has failed. Never rejects. */
   dropOlder(): Promise<boolean>
 }
 
@@ -293,9 +293,9 @@ export class DiskSnapshotStore implements SnapshotStore {
   dropOlder(): Promise<boolean> {
     return this.#inTurn(async () => {
       if (this.#names.length < 2) return false
-      await this.#removeOld(1)
+      const isRemoved = await this.#removeOld(1)
       await this.#usedContent.giveUp()
-      return true
+      return isRemoved
     })
   }
 
@@ -461,7 +461,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     }
   }
 
-  async #removeOld(kept: number): Promise<void> {
+  async #removeOld(kept: number): Promise<boolean> {
     try {
       while (this.#names.length > kept) {
         const oldest = this.#names[0]!
@@ -471,10 +471,12 @@ export class DiskSnapshotStore implements SnapshotStore {
         await this.#usedContent.put([path.join(this.#dir, name)], () => !this.#readers.has(name))
         this.#names.shift()
       }
+      return true
     } catch (cause) {
       // The snapshot is taken; what is left over costs room, and the next start cleans halves.
       this.#names.shift()
       this.#onWarning(diskFailed('delete an old snapshot', cause).message)
+      return false
     }
   }
 }
