@@ -254,8 +254,9 @@ export function roleAtStart(targets: RoleTargets, members: readonly MemberState[
   const online = members.filter(isOnline)
   const count = (role: Role): number => online.filter((each) => each.role === role).length
   if (count('voter') < targets.voters && !isFull(member)) return 'voter'
-  // The leader is about to give it a vote, and to take another one's for it. To ask for less would take this one's, too.
-  if (spreaders(targets, online).some(({ id }) => id === self)) return 'voter'
+  // The leader may be about to give it a vote, which to ask for less would take again. Nor does it ask for that: all of its
+  // failure domain that start now would, and the majority would depend on them.
+  if (spreaders(targets, online).some(({ id }) => id === self)) return undefined
   return count('standby') < targets.standbys ? 'standby' : undefined
 }
 

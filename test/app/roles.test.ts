@@ -131,12 +131,7 @@ test('a member that starts becomes a voter, else a stand-by, else nothing', (t) 
   t.is(roleAtStart(targets, members('v', 'p', 'p'), 3n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v-', 'p'), 4n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 'p'), 4n), 'standby')
-  t.is(roleAtStart(targets, members('v', 'v', 'v', 'p1'), 4n), 'voter', 'as the leader wants, for its domain')
-  t.is(
-    roleAtStart({ voters: 3, standbys: 0 }, members('v', 'v', 'v', 'p1'), 4n),
-    'voter',
-    'also if none shall stand by',
-  )
+  t.is(roleAtStart(targets, members('v', 'v', 'v', 'p1'), 4n), undefined, 'the leader gives its domain a vote')
   t.is(roleAtStart(targets, members('v', 'v-', 'v-', 'p'), 4n), undefined, 'it would only raise the majority')
   t.is(roleAtStart(targets, members('v', 'v', 'pf'), 3n), 'standby', 'its disk is full')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 's', 's', 's', 'p'), 7n), undefined)
