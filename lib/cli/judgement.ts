@@ -143,7 +143,7 @@ function judgeLed(survey: Survey, leader: Answer): Judgement {
     return judged(
       'diskFull',
       `${address} leads, and no write can be stored: ${full.length === 1 ? 'the disk' : 'the disks'} of ${names(serversOf(full))} ` +
-        `${full.length === 1 ? 'is' : 'are'} full. Nothing is lost; reads go on, unless it came to lead without room for its first entry, or for its pages (databaseMemoryBytesMax). Make room there: the nodes notice by themselves and take writes again.`,
+        `${full.length === 1 ? 'is' : 'are'} full. Nothing is lost; reads go on, unless it came to lead without room for its first entry, or for its pages (databaseMemoryBytesMax). Make room there (df, df -i), as much as the databases and 50 MiB at once: the nodes notice by themselves and take writes again.`,
     )
   const able = here.filter((voter) => !unable.includes(voter) && !deaf.includes(voter))
   const { unheard, lost, behind, isBrief } = noHelp(able, leader, awaitedBy(leader, survey))

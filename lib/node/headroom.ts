@@ -79,6 +79,11 @@ export class Headroom {
     return this.isShort && this.isWorthSnapshot(logBytes) && (this.#isExhausted || logBytes >= this.#expectedSlackBytes)
   }
 
+  /** For a snapshot of this size, and the log beside it. */
+  neededBytes(snapshotBytes: number): number {
+    return snapshotBytes + marginSegments * this.#directory.segmentBytes
+  }
+
   isWorthSnapshot(logBytes: number): boolean {
     return logBytes >= Math.max(this.#directory.segmentBytes, this.#databaseBytes / amplificationMax)
   }
@@ -132,7 +137,7 @@ export class Headroom {
     const { unappliedBytes, unpersistedBytes } = this.#backlog
     const takenBytes = this.#takenBytes
     const formerBytes = this.#isWritingSnapshot ? this.#takenBytesMax : -Infinity
-    const neededBytes = databaseBytes + marginSegments * this.#directory.segmentBytes
+    const neededBytes = this.neededBytes(databaseBytes)
     const freeBytes = await this.#directory.freeBytes()
     for (const [pause, bytes] of this.#missing) if (freeBytes >= bytes && this.#missing.delete(pause)) pause.end()
     const slackBytes = freeBytes - neededBytes

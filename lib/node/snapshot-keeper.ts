@@ -294,14 +294,17 @@ export class SnapshotKeeper {
   }
 
   #postpone(error: Error): void {
-    const { disk, directory, clock, onWarning } = this.#options
+    const { disk, directory, limits, clock, onWarning } = this.#options
     const fate = isFull(error) ? 'found no room' : 'was given up'
     const pauseMs = disk.takePause.begin(clock())
     this.#bytesAtNoRoom = isFull(error) ? this.#bytesSince : Infinity
     if (isFull(error)) void this.#headroom.endWhenFree(disk.takePause, this.#contentBytes)
+    // Segments and the reserve come first.
+    const neededMiB = Math.ceil((this.#headroom.neededBytes(this.#contentBytes) + limits.diskReserveBytes) / 2 ** 20)
     onWarning(
       `a snapshot of ${this.#contentBytes} bytes ${fate} in ${directory.dir}, so the log is not cut: ` +
-        `${error.message}; the next attempt comes within ${pauseMs} ms`,
+        `${error.message}; the next attempt comes within ${pauseMs} ms` +
+        (isFull(error) ? `. Free ${neededMiB} MiB at once: less may go to the log` : ''),
     )
   }
 

@@ -15,11 +15,15 @@ const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 /** A database of `rows` times 16 KiB, which do not compress. */
 async function started(cluster: VirtualCluster, size: number, rows: number, more: Partial<NodeLimits> = {}) {
   const [nodes, disks, warnings]: [Node[], SlowDisk[], string[]] = [[], [], []]
+  const texts: string[] = []
   const options = {
     // All is as small as the segments: so must be what a follower gets at once.
     limits: { diskReserveBytes: segmentBytes, checkpointFrames: 16, minorityDelayMsMax: 0, ...more },
     seams: { segmentBytes },
-    onWarning: (text: string) => warnings.push(text.replace(/[:,].*/, '')),
+    onWarning: (text: string) => {
+      texts.push(text)
+      warnings.push(text.replace(/[:,].*/, ''))
+    },
   }
   const client = new Client({ ...cluster.reach, database: 'app' })
   for (let id = 1; id <= size; id++) {
@@ -46,7 +50,7 @@ async function started(cluster: VirtualCluster, size: number, rows: number, more
           .then(() => pause(200))
       return failed
     })
-  return { options, client, nodes, disks, warnings, write, untilFull, load }
+  return { options, client, nodes, disks, warnings, texts, write, untilFull, load }
 }
 
 function delaySnapshots(disk: SlowDisk, delayMs: number): void {
@@ -415,7 +419,24 @@ test.serial('room that comes after snapshots have failed goes to the next one, n
   })
 })
 
-test.serial('so it does under a quota, of which nothing tells', async (t) => {
+test.serial('what the warning asks for is enough for a disk that the log has filled', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { disks, texts, write, untilFull, load } = await started(cluster, 1, 60, { diskReserveBytes: 1024 * KiB })
+    const { platters } = disks[0]!
+    await write(60)
+    platters.capacityBytes = platters.usedBytes + 500 * KiB
+    await untilFull()
+    await load(20)
+    const [, mib] = /Free (\d+) MiB at once/.exec(texts.findLast((text) => text.includes('found no room'))!)!
+    t.is(mib, '3', 'a snapshot of 1 MiB, the reserve and four segments')
+    platters.capacityBytes += Number(mib) * 1024 * KiB
+    await load(10)
+    t.is(await load(60), 0)
+  })
+})
+
+test.serial('room that comes under a quota, of which nothing tells, goes to the next snapshot as well', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
     const limits = { snapshotThreshold: 20, snapshotTrailing: 20, snapshotLogBytesMax: 1024 * KiB }
