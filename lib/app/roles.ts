@@ -3,7 +3,8 @@
  * those of go-dqlite (client-protocol §13.2), so that its programs and ours may lead one after the other without
  * undoing each other's work, and some more: ties are decided by id, the second of two members has a copy of the data,
  * voters that are gone are given up without a replacement where the cluster then survives more, no failure domain keeps a
- * majority of five or more voters if that can be helped, and votes go from full disks to those with room. Does not know how a member is asked, nor how a role is given.
+ * majority of five or more voters if that can be helped, and votes go from full disks to those with room. Does not know how a
+ * member is asked, nor how a role is given.
  */
 import type { Role, ServerId } from '../raft/types.js'
 
