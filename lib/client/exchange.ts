@@ -50,6 +50,8 @@ export class Exchange {
   /** Answers that nobody waits for. */
   #skippable = 0
   #hasGreeted: boolean
+  /** From then on an alert is of no first handshake, and a request may have been acted on. */
+  #hasHeard = false
   #failure: DqliteError | undefined
   /** That is the failure, or a break on the way: what it has said before is still read. */
   #hasServerEnded = false
@@ -73,7 +75,7 @@ export class Exchange {
       // The refusal of a member that stops is never read then: Node.js has closed the socket.
       const retry = this.#needsWholeWrite && this.#isOfSystem && isShortWrite(cause) ? 'safe' : 'unknown'
       this.close(
-        lateRefusal(address, cause) ??
+        (this.#hasHeard ? undefined : lateRefusal(address, cause)) ??
           new DqliteError('CONNECTION_LOST', `connection to ${address} failed: ${explainBreak(cause)}`, {
             cause,
             retry,
@@ -187,6 +189,7 @@ export class Exchange {
 
   readonly #onData = (chunk: Uint8Array): void => {
     this.#exchanges++
+    this.#hasHeard = true
     try {
       this.#messages.push(chunk)
     } catch (cause) {

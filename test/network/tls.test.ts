@@ -3,17 +3,20 @@ import test, { type ExecutionContext } from 'ava'
 import { ECDH, generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
 import net from 'node:net'
+import { PassThrough } from 'node:stream'
 import { mock } from 'node:test'
 import tls from 'node:tls'
+import { Exchange } from '../../lib/client/exchange.js'
 import { decodeResponse, encodeHandshake, encodeRequest } from '../../lib/codec/client-protocol.js'
 import { MessageStream } from '../../lib/codec/message-stream.js'
 import { encodeConnect } from '../../lib/codec/peer-protocol.js'
+import { DqliteError } from '../../lib/errors.js'
 import { Credentials } from '../../lib/network/credentials.js'
 import { dial } from '../../lib/network/dial.js'
 import { Listener, type ListenerOptions, type PeerConnection } from '../../lib/network/listener.js'
 import { TlsAcceptor } from '../../lib/network/tls-acceptor.js'
 import { limitHandshakes } from '../../lib/network/tls-limits.js'
-import { lateRefusal, tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
+import { tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
 import { Authority } from '../support/certificates.js'
 import { closed, connectTo, rawServer, until } from './sockets.js'
 
@@ -665,11 +668,22 @@ test('who is refused is not waited for, if what he has shown takes much memory',
   t.false(accepted[0]!.destroyed)
 })
 
-test('only an alert of a handshake says afterwards that nothing was read', (t) => {
-  const outcomes = [
-    'TLSV13_ALERT_CERTIFICATE_REQUIRED',
-    'TLSV1_ALERT_DECRYPT_ERROR',
-    'SSL/TLS_ALERT_BAD_RECORD_MAC',
-  ].map((alert) => lateRefusal('there', Object.assign(new Error(alert), { code: `ERR_SSL_${alert}` }))?.retryable)
-  t.deepEqual(outcomes, [false, false, undefined])
+test('only an alert of a handshake, before any answer, says that nothing was done', async (t) => {
+  const fate = async (alert: string, { hasAnswered = false } = {}) => {
+    const wire = new PassThrough()
+    const exchange = new Exchange('there', wire, { messageBytesMax: 1024 })
+    const answer = exchange.receive()
+    if (hasAnswered) wire.emit('data', Buffer.alloc(1))
+    wire.emit('error', Object.assign(new Error(alert), { code: `ERR_SSL_${alert}` }))
+    const { code, outcome, retryable } = await t.throwsAsync(answer, { instanceOf: DqliteError })
+    return [code, outcome, retryable]
+  }
+  const [refused, lost] = [
+    ['NO_CONNECTION', 'none', false],
+    ['CONNECTION_LOST', 'unknown', false],
+  ]
+  t.deepEqual(await fate('TLSV13_ALERT_CERTIFICATE_REQUIRED'), refused)
+  t.deepEqual(await fate('TLSV1_ALERT_DECRYPT_ERROR'), refused)
+  t.deepEqual(await fate('SSL/TLS_ALERT_BAD_RECORD_MAC'), lost)
+  t.deepEqual(await fate('SSL/TLS_ALERT_HANDSHAKE_FAILURE', { hasAnswered: true }), lost)
 })
