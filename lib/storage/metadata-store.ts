@@ -9,6 +9,7 @@ import { DqliteError } from '../errors.js'
 import type { ServerId, Term } from '../raft/types.js'
 import { type Disk, type DiskFile, diskFailed, writeAll, writeNew } from './disk.js'
 import type { Room } from './room.js'
+import { Turns } from './turns.js'
 
 export interface MetadataStore {
   /** Resolves when durable, in the order of calls. After a failure everything is refused. */
@@ -23,7 +24,7 @@ export class DiskMetadataStore implements MetadataStore {
   #current: Metadata
   readonly #exists: { 1: boolean; 2: boolean }
   readonly #files: { 1?: DiskFile; 2?: DiskFile } = {}
-  #turn: Promise<void> = Promise.resolve()
+  readonly #turns = new Turns()
   #failed: DqliteError | undefined
 
   /** `room`: where a save waits if the disk is full, else it fails. */
@@ -36,7 +37,7 @@ export class DiskMetadataStore implements MetadataStore {
   }
 
   save(state: { readonly term: Term; readonly votedFor: ServerId | undefined }): Promise<void> {
-    const saved = this.#turn.then(async () => {
+    return this.#turns.take(async () => {
       if (this.#failed !== undefined) throw this.#failed
       if (state.term === this.#current.term && state.votedFor === this.#current.votedFor) return
       assert(state.term >= this.#current.term, 'terms only grow')
@@ -51,8 +52,6 @@ export class DiskMetadataStore implements MetadataStore {
       }
       this.#current = next
     })
-    this.#turn = saved.catch(() => undefined) // told to who asked
-    return saved
   }
 
   async #write(metadata: Metadata): Promise<void> {
@@ -79,7 +78,7 @@ export class DiskMetadataStore implements MetadataStore {
 
   /** Rejects with DISK_FAILED if a file cannot be closed; it keeps no other open, and what it holds is durable. */
   async close(): Promise<void> {
-    await this.#turn
+    await this.#turns.settled
     this.#failed ??= new DqliteError('CLOSED', 'the data directory is closed')
     const ends = await Promise.allSettled(Object.values(this.#files).map((file) => file.close()))
     for (const end of ends)

@@ -13,6 +13,7 @@
 import path from 'node:path'
 import { temporaryPrefix } from '../codec/data-directory.js'
 import { type Disk, createAnew, diskFailed, isMissing, isNoRoom, tidy } from './disk.js'
+import { Turns } from './turns.js'
 
 /** A temporary name: the next start deletes it, C dqlite's too, and has that much room to start with (disk-format §5). */
 export const reserveFileName = `${temporaryPrefix}reserve`
@@ -42,7 +43,7 @@ export class Room {
   #isClosed = false
   #timer: NodeJS.Timeout | undefined
   /** The reserve and the relief, one after the other. */
-  #turn: Promise<unknown> = Promise.resolve()
+  readonly #turns = new Turns()
   /** Nothing is prepared before it has settled. */
   #lent: Promise<unknown> | undefined
   #waiting: (() => void)[] = []
@@ -85,7 +86,7 @@ export class Room {
 
   /** Sets the reserve aside, in the background. */
   start(): void {
-    void this.#inTurn(() => this.#reserve())
+    void this.#turns.take(() => this.#reserve())
   }
 
   /** `act`, again and again while the disk is full, until it is not or the directory is closed. Other failures are thrown. */
@@ -122,7 +123,7 @@ export class Room {
 
   /** As `relieve`, but disturbs nothing that is being written. */
   async sweep(): Promise<void> {
-    for (const sweep of this.#sweepers) await this.#inTurn(sweep)
+    for (const sweep of this.#sweepers) await this.#turns.take(sweep)
   }
 
   /** Gives back whatever is not needed now; `isAwaited`: something cannot be written without. True: try again at once. */
@@ -133,22 +134,24 @@ export class Room {
     readonly withReserve: boolean
     readonly isAwaited?: boolean
   }): Promise<boolean> {
-    return this.#inTurn(async () => {
-      let isRelieved = false
-      for (const relieve of this.#relievers) isRelieved = (await relieve()) || isRelieved
-      if (!isRelieved && withReserve && this.#isReserved) {
-        await this.#options.disk.unlink(this.#reservePath).catch((cause: unknown) => {
-          if (!isMissing(cause)) throw cause
-        })
-        this.#isReserved = false
-        return true
-      }
-      if (isAwaited) for (const giveUp of this.#lastResorts) isRelieved ||= await giveUp()
-      return isRelieved
-    }).catch((cause: unknown) => {
-      this.#options.onWarning(diskFailed('give room back', cause).message)
-      return false
-    })
+    return this.#turns
+      .take(async () => {
+        let isRelieved = false
+        for (const relieve of this.#relievers) isRelieved = (await relieve()) || isRelieved
+        if (!isRelieved && withReserve && this.#isReserved) {
+          await this.#options.disk.unlink(this.#reservePath).catch((cause: unknown) => {
+            if (!isMissing(cause)) throw cause
+          })
+          this.#isReserved = false
+          return true
+        }
+        if (isAwaited) for (const giveUp of this.#lastResorts) isRelieved ||= await giveUp()
+        return isRelieved
+      })
+      .catch((cause: unknown) => {
+        this.#options.onWarning(diskFailed('give room back', cause).message)
+        return false
+      })
   }
 
   declareFull(what: string): void {
@@ -176,7 +179,7 @@ export class Room {
     this.#wake()
     // Who waits for them learns that there is none.
     if (this.#isFull) for (const prepare of this.#preparers) await prepare()
-    await this.#inTurn(async () => {
+    await this.#turns.take(async () => {
       const { disk, onWarning } = this.#options
       if (this.#isReserved && !this.#isFull)
         await tidy(`remove ${this.#reservePath}`, disk.unlink(this.#reservePath), onWarning)
@@ -202,7 +205,7 @@ export class Room {
     for (const prepare of this.#preparers) if (!(await prepare())) return false
     // Who waits comes before the reserve.
     if (this.#waiting.length > 0) return false
-    return this.#inTurn(() => this.#reserve())
+    return this.#turns.take(() => this.#reserve())
   }
 
   #wake(): void {
@@ -234,11 +237,5 @@ export class Room {
       onWarning(diskFailed(`set ${reserveBytes} bytes aside`, cause).message)
       return true
     }
-  }
-
-  #inTurn<T>(act: () => Promise<T>): Promise<T> {
-    const run = this.#turn.then(act)
-    this.#turn = run.catch(() => undefined) // told to who asked
-    return run
   }
 }

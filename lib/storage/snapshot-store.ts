@@ -39,6 +39,7 @@ import {
 } from './disk.js'
 import { Pace } from './pace.js'
 import type { Room } from './room.js'
+import { Turns } from './turns.js'
 import { UsedFiles } from './used-files.js'
 
 /** Content is compressed and decompressed in pieces of this: well under a millisecond of the loop each. */
@@ -152,7 +153,7 @@ export class DiskSnapshotStore implements SnapshotStore {
   #names: SnapshotName[]
   #newest: StoredSnapshot | undefined
   /** Writers of snapshots, one after the other. */
-  #turn: Promise<unknown> = Promise.resolve()
+  readonly #turns = new Turns()
   #written = 0
   /** Snapshots of our own that are being written; and how often they were to make room for the log. */
   readonly #taking = new Set<Promise<unknown>>()
@@ -291,7 +292,7 @@ export class DiskSnapshotStore implements SnapshotStore {
   }
 
   dropOlder(): Promise<boolean> {
-    return this.#inTurn(async () => {
+    return this.#turns.take(async () => {
       if (this.#names.length < 2) return false
       const isRemoved = await this.#removeOld(1)
       await this.#usedContent.giveUp()
@@ -299,15 +300,9 @@ export class DiskSnapshotStore implements SnapshotStore {
     })
   }
 
-  #inTurn<T>(act: () => Promise<T>): Promise<T> {
-    const run = this.#turn.then(act)
-    this.#turn = run.catch(() => undefined) // told to who asked
-    return run
-  }
-
   async close(): Promise<void> {
     this.hurry()
-    await this.#turn
+    await this.#turns.settled
     await this.#usedContent.close()
   }
 
@@ -419,7 +414,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     temporary: string,
     barrier = (): Promise<unknown> => this.#log.barrier(),
   ): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#turns.take(async () => {
       const { index, term } = description.last
       const before = this.#names.at(-1)
       let timestampMs = this.#disk.monotonicMs()
