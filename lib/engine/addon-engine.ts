@@ -191,7 +191,7 @@ export interface NativeEngine {
   /** Once, before the first database; the six below come after it. 0, or -errno. */
   openPageFile(dir: string, memoryBytesMax: number, hasWriter: boolean): number
   pausePageFile(isPaused: boolean): void
-  /** A text: how it has failed; else whether it lacks room. */
+  /** How it has failed, with the errno or 0; else whether it lacks room. */
   pageFileState(): [text: string, errno: number] | boolean
   findPageRoom(): Promise<number>
   excessBytes(): number

@@ -119,7 +119,7 @@ export class Checkpointer {
   }
 
   /**
-   * Nothing happens below the limit of the WAL. At it they have a moment to end, in which they may still write, and
+   * Nothing happens below the limit of the WAL. At it the readers have a moment to end, in which they may still write, and
    * then they are ended. Until it has begun again no other writers begin, nor requests outside of a transaction, or each query that
    * ends might be followed by another before the next checkpoint, for ever.
    */
