@@ -1,4 +1,8 @@
-/** Work that must not overlap: each begins when the one before has ended, however that was. Does not know what the work is. */
+/**
+ * Work that must not overlap: each begins when the one before has ended, however that was. Knows the order of asking; does not know
+ * what the work is.
+ */
+
 export class Turns {
   #last: Promise<unknown> = Promise.resolve()
 
