@@ -1,12 +1,13 @@
 /**
- * The server's end of TLS handshakes. Knows how many run at once, and whose turn it is. Does not know who is welcome
- * (`whyUnauthorized`), nor what is said inside.
+ * The server's end of TLS handshakes. Knows how many run at once, and whose turn it is. Does not know what becomes of
+ * one who is not welcome (`whyUnauthorized`), nor what is said inside.
  */
 import assert from 'node:assert/strict'
 import type net from 'node:net'
 import type tls from 'node:tls'
 import { minimumVersion, type Credentials, type Shown } from './credentials.js'
 import { nodeCrypto, nodeTls } from './openssl.js'
+import { Reputation } from './reputation.js'
 import { limitHandshakes } from './tls-limits.js'
 import { explain, passOnClose } from './tls.js'
 
@@ -16,6 +17,10 @@ const lanesMax = 64
 const beginsPerTurnMax = 4
 /** While others wait, a handshake that has not come to an end by then gives way. */
 const patienceMs = 1000
+/** An address that has begun so many, of which none was welcome, is suspect. No fewer than may run at once: a crowd may come from one. */
+const vainTriesMax = lanesMax
+/** Between two handshakes of all suspects together. One may cost 10 ms: so they get a fifth of the loop at most. */
+const suspectsPauseMs = 50
 
 export interface Accepting {
   /** The IP address it comes from. */
@@ -36,7 +41,9 @@ export class TlsAcceptor {
   readonly #idle: Lane[] = []
   readonly #busy = new Map<Lane, Accepting['from']>()
   readonly #waiting = new Set<Waiting>()
+  readonly #reputation = new Reputation()
   #begunInTurn = 0
+  #suspectsPause: NodeJS.Timeout | undefined
 
   constructor(credentials: Shown) {
     this.#credentials = credentials
@@ -46,17 +53,27 @@ export class TlsAcceptor {
     const waiting: Waiting = { raw, ...accepting }
     this.#waiting.add(waiting)
     raw.once('close', () => this.#waiting.delete(waiting))
-    // Lanes that are free now may be taken by those who wait for the next turn.
-    if (this.#busy.size + this.#waiting.size > lanesMax) for (const lane of this.#busy.keys()) if (lane.giveWay()) break
+    if (this.#lacksLanes()) for (const lane of this.#busy.keys()) if (lane.giveWay()) break
     this.#next()
+  }
+
+  readonly #isSuspect = ({ from }: Accepting): boolean => this.#reputation.vainTriesOf(from) >= vainTriesMax
+
+  /** Those that are free now may be taken by who waits for the next turn. Suspects take one at a time. */
+  #lacksLanes(): boolean {
+    const suspects = [...this.#waiting].filter(this.#isSuspect).length
+    return this.#busy.size + this.#waiting.size - Math.max(0, suspects - 1) > lanesMax
   }
 
   #next(): void {
     while (this.#waiting.size > 0 && this.#busy.size < lanesMax && this.#begunInTurn < beginsPerTurnMax) {
       const waiting = this.#firstInLine()
+      const isSuspect = this.#isSuspect(waiting)
+      if (isSuspect && this.#suspectsPause !== undefined) return
       this.#waiting.delete(waiting)
       if (waiting.raw.destroyed) continue
       if (this.#begunInTurn++ === 0) setImmediate(this.#onTurn)
+      if (isSuspect) this.#suspectsPause = setTimeout(this.#onPauseOver, suspectsPauseMs).unref()
       this.#begin(waiting)
     }
   }
@@ -66,12 +83,21 @@ export class TlsAcceptor {
     this.#next()
   }
 
-  /** The newest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second. */
+  readonly #onPauseOver = (): void => {
+    this.#suspectsPause = undefined
+    this.#next()
+  }
+
+  /**
+   * The newest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second.
+   * Suspects last; of them who has tried least, as one whose certificate has been mended.
+   */
   #firstInLine(): Waiting {
     const lanes = new Map<Accepting['from'], number>()
     for (const from of this.#busy.values()) lanes.set(from, (lanes.get(from) ?? 0) + 1)
-    const lanesOf = ({ from }: Waiting): number => lanes.get(from) ?? 0
-    return [...this.#waiting].reduce((first, other) => (lanesOf(other) <= lanesOf(first) ? other : first))
+    const rankOf = (one: Waiting): number =>
+      this.#isSuspect(one) ? this.#reputation.vainTriesOf(one.from) : (lanes.get(one.from) ?? 0)
+    return [...this.#waiting].reduce((first, other) => (rankOf(other) <= rankOf(first) ? other : first))
   }
 
   #begin({ raw, from, onSecure, onFailed }: Waiting): void {
@@ -83,13 +109,15 @@ export class TlsAcceptor {
       lane = new Lane(pem)
     }
     this.#busy.set(lane, from)
+    this.#reputation.onBegun(from)
     const done = lane
     lane.begin(
       raw,
-      () => this.#waiting.size > 0,
+      () => this.#lacksLanes(),
       (socket, why) => {
         this.#busy.delete(done)
         this.#idle.push(done)
+        if (socket?.authorized === true) this.#reputation.onWelcome(from)
         if (socket !== undefined) onSecure(socket)
         else if (why !== undefined) onFailed(why)
         this.#next()

@@ -3,7 +3,7 @@ import test, { type ExecutionContext } from 'ava'
 import { ECDH, generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
 import net from 'node:net'
-import { PassThrough } from 'node:stream'
+import { duplexPair, PassThrough } from 'node:stream'
 import { mock } from 'node:test'
 import tls from 'node:tls'
 import { Exchange } from '../../lib/client/exchange.js'
@@ -14,6 +14,7 @@ import { DqliteError } from '../../lib/errors.js'
 import { Credentials } from '../../lib/network/credentials.js'
 import { dial } from '../../lib/network/dial.js'
 import { Listener, type ListenerOptions, type PeerConnection } from '../../lib/network/listener.js'
+import { Reputation } from '../../lib/network/reputation.js'
 import { TlsAcceptor } from '../../lib/network/tls-acceptor.js'
 import { limitHandshakes } from '../../lib/network/tls-limits.js'
 import { tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
@@ -478,6 +479,77 @@ test.serial('the last of a crowd does not wait for all before it, who may have g
   await gone(crowd.at(-1)!)
   const served = crowd.filter((socket) => socket.destroyed).length
   t.true(served < 90, `${served} were served by then`)
+})
+
+/** An acceptor whose timers stand still, and which is told where each connection comes from. */
+function standingDoor(t: ExecutionContext) {
+  mock.timers.enable({ apis: ['setTimeout'] })
+  t.teardown(() => mock.timers.reset())
+  const acceptor = new TlsAcceptor(credentials)
+  const ended: string[] = []
+  const accept = (from: string) => {
+    const [near, far] = duplexPair()
+    const { promise: over, resolve } = Promise.withResolvers<void>()
+    const end = (): void => resolve(void ended.push(from))
+    acceptor.accept(far as net.Socket, { from, onSecure: end, onFailed: end })
+    t.teardown(() => [near, far].forEach((each) => each.destroy()))
+    return { near, far, over }
+  }
+  /** Resolves when its handshake is over, with a certificate or without. */
+  const knock = (from: string, shown: tls.ConnectionOptions = {}): Promise<void> => {
+    const { near, over } = accept(from)
+    tls.connect({ socket: near, host: '127.0.0.1', ca: authority.cert, ...shown }).on('error', () => undefined)
+    return over
+  }
+  const knockInVain = async (from: string, count: number): Promise<void> => {
+    for (let i = 0; i < count; i++) await knock(from)
+  }
+  return { accept, knock, knockInVain, ended }
+}
+
+const certified = { cert: member.cert, key: member.key }
+
+test.serial(
+  'addresses from which nobody is welcome share 20 handshakes a second, and keep nobody else waiting',
+  async (t) => {
+    const { knock, knockInVain, ended } = standingDoor(t)
+    await knockInVain('mended', 64)
+    await knockInVain('flood', 65)
+    ended.length = 0
+    const mended = knock('mended', certified)
+    const flood = Array.from({ length: 10 }, () => knock('flood'))
+    await knockInVain('other', 5)
+    t.deepEqual(new Set(ended), new Set(['other']))
+    mock.timers.tick(50)
+    await mended
+    await knockInVain('mended', 70)
+    t.false(ended.includes('flood'), 'who has tried less goes first, and once welcome is not suspect again')
+    mock.timers.tick(50)
+    await Promise.race(flood)
+    await knockInVain('other', 5)
+    t.is(ended.filter((from) => from === 'flood').length, 1)
+  },
+)
+
+test.serial('a slow handshake does not give way to suspects who only wait for their pause to end', async (t) => {
+  const { accept, knock, knockInVain } = standingDoor(t)
+  const slow = accept('far away')
+  await knockInVain('flood', 65)
+  for (let i = 0; i < 100; i++) void knock('flood')
+  mock.timers.tick(1000)
+  void knock('flood')
+  t.false(slow.far.destroyed)
+})
+
+test('strangers from many addresses are forgotten, and do not push out who was welcome', (t) => {
+  const reputation = new Reputation()
+  reputation.onWelcome('known')
+  for (let i = 0; i < 5000; i++) reputation.onBegun(`stranger ${i}`)
+  for (const from of ['known', undefined]) reputation.onBegun(from)
+  t.deepEqual(
+    ['known', undefined, 'stranger 0', 'stranger 4999'].map((from) => reputation.vainTriesOf(from)),
+    [0, 0, 0, 1],
+  )
 })
 
 test('connections that are reset or closed at any point of a handshake harm nobody', async (t) => {

@@ -1,0 +1,34 @@
+/**
+ * How many TLS handshakes each IP address has begun without one that was welcome. Knows addresses and counts; does not know what
+ * a handshake is, nor what follows from a count.
+ */
+
+/** Addresses of each kind; with one more the oldest is forgotten. Apart, so that strangers cannot push out those who were welcome. */
+const addressesMax = 4096
+
+/** An address is undefined where there is none, as with a Unix socket: nothing is counted then. */
+export class Reputation {
+  readonly #welcome = new Set<string>()
+  readonly #tries = new Map<string, number>()
+
+  /** 0 once anybody from there has been welcome: behind a proxy all have one address. */
+  vainTriesOf(from: string | undefined): number {
+    return from === undefined ? 0 : (this.#tries.get(from) ?? 0)
+  }
+
+  onBegun(from: string | undefined): void {
+    if (from === undefined || this.#welcome.has(from)) return
+    trim(this.#tries.set(from, this.vainTriesOf(from) + 1))
+  }
+
+  onWelcome(from: string | undefined): void {
+    if (from === undefined) return
+    this.#tries.delete(from)
+    this.#welcome.delete(from) // to be the newest
+    trim(this.#welcome.add(from))
+  }
+}
+
+function trim(addresses: Set<string> | Map<string, number>): void {
+  if (addresses.size > addressesMax) addresses.delete(addresses.keys().next().value!)
+}
