@@ -3,6 +3,7 @@ import test from 'ava'
 import { addressOf, VirtualCluster } from '../../bench/check/virtual-cluster.js'
 import { Client } from '../../lib/client/client.js'
 import type { Node } from '../../lib/node/node.js'
+import { pass } from '../support/virtual-time.js'
 
 const MB = 1_000_000
 const rows = 40
@@ -29,7 +30,6 @@ interface Story {
   readonly meanwhile?: (cluster: VirtualCluster) => void
 }
 
-const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 const addStandby = (db: Client) => db.add({ id: 2, address: addressOf(2), role: 'standby' })
 
 /** `load`: what is written, as a part of what the link carries. */
@@ -48,7 +48,7 @@ async function join(load: number, writes: number, { add = addStandby, meanwhile 
       for (let write = 0; write < writes; write++) {
         meanwhile?.(cluster)
         await db.exec('UPDATE t SET x = randomblob(?) WHERE rowid = ?', [rowBytes, 1 + (write % rows)])
-        await pause(rowBytes / linkBytesPerMs / load)
+        await pass(rowBytes / linkBytesPerMs / load)
         logBytesMax = Math.max(logBytesMax, leader.metrics().log.bytes)
       }
       const entriesBehind = leader.status.lastIndex - far.status.lastIndex
@@ -68,7 +68,7 @@ test.serial(
 test.serial('so does a spare whose promotion takes too long, and is asked for again much later', async (t) => {
   const promote = async (db: Client): Promise<void> => {
     await db.add({ id: 2, address: addressOf(2), role: 'spare' })
-    const assign = (): Promise<void> => db.assign(2, 'voter').catch(() => pause(4000).then(assign))
+    const assign = (): Promise<void> => db.assign(2, 'voter').catch(() => pass(4000).then(assign))
     void assign()
   }
   t.like(await join(0.3, 120, { add: promote }), { installed: 1, entriesBehind: 0, role: 'voter' })

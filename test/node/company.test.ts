@@ -7,6 +7,7 @@ import type { Node } from '../../lib/node/node.js'
 import { Pipeline } from '../../lib/node/pipeline.js'
 import { nodeLimits } from '../../lib/options.js'
 import { Raft } from '../../lib/raft/raft.js'
+import { pass } from '../support/virtual-time.js'
 
 const delayMs = 30
 /** A tick ends a wait: they are seldom here. */
@@ -21,8 +22,7 @@ interface Scene {
   readonly setBusy: (isBusy: boolean) => void
 }
 
-const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
-const twoTicks = () => pause(2 * timing.heartbeatMs + 100)
+const twoTicks = () => pass(2 * timing.heartbeatMs + 100)
 
 /** A leader with a busy loop, which has just had so many writers at once; a commit takes `commitMs`. */
 function withWriters<T>(
@@ -51,7 +51,7 @@ function withWriters<T>(
       await using client = new Client({ ...cluster.reach, addresses: [addressOf(1)], database: 'one', sessionsMax: 32 })
       const write: Scene['write'] = async (count, apartMs = 0) => {
         const [before, beganMs] = [node.status.lastIndex, world.now]
-        const insert = (i: number) => pause(1 + i * apartMs).then(() => client.exec('INSERT INTO t VALUES (1)'))
+        const insert = (i: number) => pass(1 + i * apartMs).then(() => client.exec('INSERT INTO t VALUES (1)'))
         await Promise.all(Array.from({ length: count }, (_, i) => insert(i)))
         return { entries: node.status.lastIndex - before, ms: 10 * Math.floor((world.now - beganMs) / 10) }
       }
@@ -122,9 +122,9 @@ for (const [who, count] of [
       setBusy(false)
       await write(count, 6)
       setBusy(true)
-      await pause(4 * delayMs)
+      await pass(4 * delayMs)
       const resting = await afterBurst()
-      await pause(4 * delayMs)
+      await pass(4 * delayMs)
       return [resting, await afterBurst()]
     })
     t.deepEqual(writes, [inTwo, together])
@@ -133,7 +133,7 @@ for (const [who, count] of [
 test.serial('a transaction that has seen what is gathered does not wait for writers who wait for it', async (t) => {
   const written = await withWriters(5, async ({ client, write }) => {
     const writing = write(1)
-    await pause(5)
+    await pass(5)
     return await client.transaction((tx) => tx.query('SELECT count(*) FROM t').then(() => writing))
   })
   t.deepEqual(written, together)
@@ -146,7 +146,7 @@ test.serial(
       const { term } = node.status
       const endMs = performance.now() + 3 * timing.electionTimeoutMs
       const writers = [0, 300, 600].map(async (lateMs) => {
-        await pause(lateMs)
+        await pass(lateMs)
         while (performance.now() < endMs) await write(1)
         return node.status.term - term
       })
@@ -166,7 +166,7 @@ test.serial('nor does it cut a text of several statements, or a transaction, in 
     }
     const inTransaction = async (): Promise<void> => {
       let attempts = 0
-      await client.transaction((tx) => tx.exec('INSERT INTO t VALUES (?)', [++attempts]).then(() => pause(300)))
+      await client.transaction((tx) => tx.exec('INSERT INTO t VALUES (?)', [++attempts]).then(() => pass(300)))
       t.is(attempts, 1)
     }
     const work = [repeat(() => client.exec('INSERT INTO t VALUES (1);'.repeat(5))), repeat(inTransaction)]

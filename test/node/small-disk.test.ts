@@ -5,12 +5,10 @@ import { Client } from '../../lib/client/client.js'
 import type { Node } from '../../lib/node/node.js'
 import type { NodeLimits } from '../../lib/options.js'
 import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
+import { pass } from '../support/virtual-time.js'
 
 const KiB = 1024
 const segmentBytes = 64 * KiB
-
-/** Of virtual time. */
-const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** A database of `rows` times 16 KiB, which do not compress. */
 async function started(cluster: VirtualCluster, size: number, rows: number, more: Partial<NodeLimits> = {}) {
@@ -47,7 +45,7 @@ async function started(cluster: VirtualCluster, size: number, rows: number, more
       for (let i = 0; i < 5 * seconds; i++)
         await writeOne()
           .catch(() => failed++)
-          .then(() => pause(200))
+          .then(() => pass(200))
       return failed
     })
   return { options, client, nodes, disks, warnings, texts, write, untilFull, load }
@@ -56,7 +54,7 @@ async function started(cluster: VirtualCluster, size: number, rows: number, more
 function delaySnapshots(disk: SlowDisk, delayMs: number): void {
   const open = disk.open.bind(disk)
   disk.open = async (name, mode) => {
-    if (name.includes('snapshot-content')) await pause(delayMs)
+    if (name.includes('snapshot-content')) await pass(delayMs)
     return open(name, mode)
   }
 }
@@ -159,7 +157,7 @@ for (const beside of ['a promotion', 'changes of the members that are refused'])
         const promotion = beside === 'a promotion' ? t.throwsAsync(client.add(absent, { force: true })) : undefined
         for (let round = 0; round < 30; round++) {
           const writing = client.exec(`${rewrite} WHERE a < 10`)
-          await pause(2)
+          await pass(2)
           if (promotion === undefined) await t.throwsAsync(client.remove(77))
           await writing
         }
@@ -219,7 +217,7 @@ test.serial('a snapshot that has taken its room is not thought to need it once m
     disk.rename = async (from, to) => {
       if (from.includes('snapshot-content')) {
         isWritten = true
-        await pause(60_000)
+        await pass(60_000)
       }
       return rename(from, to)
     }
@@ -267,9 +265,9 @@ async function besideHeldWrite(
       disks[0]!.freeBytesMax = 0
       await client.exec(rewrite)
       prepare?.(client, disks)
-      await pause(50)
+      await pass(50)
       const written = client.exec(rewrite, [], { timeoutMs: 30_000 })
-      await pause(50)
+      await pass(50)
       await story(client, nodes[0]!, written, disks[0]!)
     })
   })
@@ -285,7 +283,7 @@ for (const [name, ask] of Object.entries(requests))
     besideHeldWrite(1000, async (client, leader, written) => {
       const { lastIndex } = leader.status
       const asked = ask(client)
-      await pause(500)
+      await pass(500)
       t.like(leader.status, { lastIndex })
       await Promise.all([written, asked])
     }),
@@ -297,7 +295,7 @@ test.serial('nor does a promotion that was under way', (t) => {
     1000,
     async (_, leader, written) => {
       const { lastIndex } = leader.status
-      await pause(500)
+      await pass(500)
       t.like(leader.status, { lastIndex })
       await Promise.all([written, promoted])
       t.like(leader.status, { lastIndex: lastIndex + 2 })
@@ -328,7 +326,7 @@ test.serial('and sees a transfer through that has waited before its own', (t) =>
     9000,
     async (client, leader, written) => {
       const transferred = client.transfer(2)
-      await pause(10)
+      await pass(10)
       await t.notThrowsAsync(Promise.all([leader.close(), transferred, written]))
     },
     (_, disks) => disks.forEach((disk) => (disk.timing = { ...disk.timing, syncMs: 100 })),
@@ -362,10 +360,10 @@ test.serial('a member that keeps the leader from making room can be removed', as
     disks[0]!.freeBytesMax = 0
     await cluster.do(async () => {
       await client.exec(rewrite)
-      await pause(1000)
+      await pass(1000)
       disks[1]!.freeze()
-      const written = Promise.all([client.exec(rewrite), pause(50).then(() => client.exec(rewrite))])
-      await pause(100)
+      const written = Promise.all([client.exec(rewrite), pass(50).then(() => client.exec(rewrite))])
+      await pass(100)
       await t.notThrowsAsync(Promise.all([client.remove(2), written]))
       disks[1]!.thaw()
     })
@@ -547,7 +545,7 @@ test.serial('transactions read beside a write that waits for room, and cannot ov
       await t.throwsAsync(readAndWrite(), { code: 'DATABASE_FULL' })
       const roomComes = async (): Promise<void> => {
         platters.fault = undefined
-        while (nodes[0]!.status.disk !== 'good') await pause(100)
+        while (nodes[0]!.status.disk !== 'good') await pass(100)
       }
       await t.throwsAsync(readAndWrite(roomComes), { code: 'BUSY_SNAPSHOT' })
       t.deepEqual(await client.query(usuallyWrites), [{ a: 1 }])
