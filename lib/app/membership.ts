@@ -19,6 +19,7 @@ import type { Identity } from './identity.js'
 import { Inquiry, probeTimeoutMs, type InquiryOptions } from './inquiry.js'
 import { Placement } from './placement.js'
 import { Presence } from './presence.js'
+import { Probation } from './probation.js'
 import {
   adjustment,
   hasSurplusVote,
@@ -124,6 +125,7 @@ export class Membership {
   readonly #inquiry: Inquiry
   readonly #presence: Presence
   readonly #placement: Placement
+  readonly #probation = new Probation()
   #written = ''
   #writing: Promise<void> | undefined
   #told: { readonly role: Role | undefined } | undefined
@@ -412,6 +414,7 @@ export class Membership {
       if (signal.aborted) break
       const outcome = await (role === 'voter' ? this.#promote(id, signal) : this.#assign(id, role, { signal }))
       if (outcome !== 'failed') return true
+      if (role === 'voter' && !signal.aborted) this.#probation.onLetDown(performance.now(), id)
     }
     return false
   }
@@ -459,22 +462,19 @@ export class Membership {
   async #adjust(): Promise<number> {
     const { identity, targets, rolesAdjustmentMs, isLeading } = this.#options
     const { signal } = (this.#office = new AbortController())
-    // Until it has failed: a member that can never get its vote must not keep all other changes waiting.
-    let spreads = true
     for (let changes = 0; changes < changesMax && isLeading() && !this.#isStopping(); changes++) {
       const members = await this.#askMembers()
       await this.#write(members)
-      const described = this.#presence.withoutMute(
-        await this.#inquiry.withoutMistaken(members, await this.#inquiry.states(members)),
-      )
-      const pauseMs = isWanting(described) || !spreads ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
+      const answers = await this.#inquiry.withoutMistaken(members, await this.#inquiry.states(members))
+      const described = this.#probation.mark(performance.now(), this.#presence.withoutMute(answers))
+      const pauseMs = isWanting(described) ? Math.min(watchMs, rolesAdjustmentMs) : rolesAdjustmentMs
       if (this.#isSettled(described)) {
         this.#presence.onNobodyFull()
         return pauseMs
       }
       const states = await this.#inquiry.withHealth(members, described)
       const lenient = this.#presence.lenient(this.#presence.withFullness(states))
-      const change = adjustment(targets, lenient, identity.id, spreads)
+      const change = adjustment(targets, lenient, identity.id)
       if (change === undefined) return Math.min(await this.#place(states, signal), pauseMs)
       this.#placement.lookAway()
       if (change.role === 'spare' && this.#mayPredecessorLeave(states)) return Math.min(watchMs, pauseMs)
@@ -483,9 +483,10 @@ export class Membership {
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
       // And from one alone: what has failed may have happened.
       const candidates = change.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
-      if (await this.#assignFirst(change.role, candidates, signal)) continue
-      if (change.isSpreading !== true) return candidates.length > 0 ? Math.min(watchMs, pauseMs) : pauseMs
-      spreads = false
+      if (!(await this.#assignFirst(change.role, candidates, signal)))
+        return candidates.length > 0 ? Math.min(watchMs, pauseMs) : pauseMs
+      const gone = members.find(({ id, role }) => id === candidates[0] && role === 'voter' && isAbsent(id))
+      if (gone !== undefined) this.#probation.onLetDown(performance.now(), gone.id)
     }
     return rolesAdjustmentMs
   }

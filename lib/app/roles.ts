@@ -27,6 +27,8 @@ export interface MemberState {
   readonly staysFull?: boolean
   /** It does not answer, and is still waited for: `metadata` is what it said last, or a guess. */
   readonly isAwaited?: boolean
+  /** It gets a vote only where one is missing. */
+  readonly isOnProbation?: boolean
 }
 
 /** Of a member's metrics. */
@@ -44,8 +46,6 @@ export interface Health {
 export interface RoleChange {
   readonly role: Role
   readonly candidates: readonly ServerId[]
-  /** It is only for the sake of failure domains. */
-  readonly isSpreading?: true
 }
 
 /** With fewer members the loss of any voter stops the cluster: a second one has the data, and no vote. */
@@ -66,6 +66,9 @@ const isOnline = (member: MemberState): member is Online => member.metadata !== 
 export const isFull = (member: MemberState): boolean => member.health?.disk === 'full'
 /** Only these get a vote: another would not catch up, and no member can be added while it is waited for. */
 const withRoom = (members: readonly Online[]): Online[] => members.filter((each) => !isFull(each))
+/** Only these get the vote of another one who answers. */
+const dependable = (members: readonly Online[]): Online[] =>
+  withRoom(members).filter(({ isOnProbation }) => isOnProbation !== true)
 const domainsOf = (members: readonly Online[]): Set<bigint> =>
   new Set(members.map((each) => each.metadata.failureDomain))
 const countIn = (members: readonly Online[], domain: bigint): number =>
@@ -142,7 +145,7 @@ function spreaders(targets: RoleTargets, online: readonly Online[]): Online[] {
   // Its domain may be unknown, and it would be the one to lose its vote.
   if (voters.some(({ isAwaited }) => isAwaited === true)) return []
   const withFewerVotersThan = (count: number): Online[] =>
-    bestFirst(withRoom(online), domains).filter(({ metadata }) => countIn(voters, metadata.failureDomain) < count)
+    bestFirst(dependable(online), domains).filter(({ metadata }) => countIn(voters, metadata.failureDomain) < count)
   let others = withFewerVotersThan(1)
   if (others.length === 0 && crowding(voters) > 0)
     others = withFewerVotersThan(spareVoters(voters.length, voters.length))
@@ -156,12 +159,11 @@ function spreaders(targets: RoleTargets, online: readonly Online[]): Online[] {
 export const secondVoters = (candidates: readonly MemberState[]): MemberState[] =>
   withRoom(candidates.filter(isOnline)).sort((a, b) => Number(a.role === 'spare') - Number(b.role === 'spare'))
 
-/** The next change that the leader should make; undefined: all is well, or as well as it can be. Unless it `spreads`: any other. */
+/** The next change that the leader should make; undefined: all is well, or as well as it can be. */
 export function adjustment(
   targets: RoleTargets,
   members: readonly MemberState[],
   leader: ServerId,
-  spreads = true,
 ): RoleChange | undefined {
   if (members.length < 2) return undefined
   const online = members.filter(isOnline)
@@ -180,8 +182,8 @@ export function adjustment(
     )
 
   // Those that are gone go first: a candidate that fails again and again would keep them their votes.
-  const spreading = spreads && offlineVoters.length === 0 ? change('voter', spreaders(targets, online)) : undefined
-  if (spreading !== undefined) return { ...spreading, isSpreading: true }
+  const spreading = offlineVoters.length === 0 ? change('voter', spreaders(targets, online)) : undefined
+  if (spreading !== undefined) return spreading
 
   if (voters.length < targets.voters) {
     const candidates = bestFirst(withRoom([...standbys, ...spares]), domainsOf(voters))
@@ -213,7 +215,7 @@ function relief(voters: readonly Online[], others: readonly Online[], leader: Se
     domainsOf(next).size >= domainsOf(voters).size && crowding(next) <= crowding(voters)
   for (const full of voters.filter(({ id, staysFull }) => staysFull === true && id !== leader)) {
     const rest = voters.filter((each) => each !== full)
-    const candidates = withRoom(others).filter((each) => isNoWorse([...rest, each]))
+    const candidates = dependable(others).filter((each) => isNoWorse([...rest, each]))
     if (candidates.length > 0) return change('voter', bestFirst(candidates, domainsOf(rest)))
   }
   return undefined
@@ -292,6 +294,7 @@ export function wouldTakeMajority(members: readonly MemberState[], self: ServerI
 
 /** What `adjustment` may leave to be desired, though it has nothing to suggest: worth another look soon. */
 export function isWanting(members: readonly MemberState[]): boolean {
+  if (members.some(({ isOnProbation }) => isOnProbation === true)) return true
   const away = members.filter((each) => !isOnline(each))
   if (members.length < membersMin || away.length === 0) return false
   if (away.some(({ role }) => role !== 'spare')) return true

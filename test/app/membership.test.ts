@@ -12,6 +12,7 @@ import { DqliteError } from '../../lib/errors.js'
 import type { Role, Server, ServerId } from '../../lib/raft/types.js'
 import { NodeDisk } from '../../lib/storage/disk.js'
 import { temporaryDirectory } from '../support/temporary.js'
+import { inVirtualTime, pass } from '../support/virtual-time.js'
 import { freeAddresses, openApp, until } from './support.js'
 
 const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((role, i) => ({
@@ -311,23 +312,71 @@ test('the third member has the stand-by promoted before itself: if it dies meanw
   t.deepEqual(await adjust(t, 2, { members: three }, third), ['2 voter', '3 voter'])
 })
 
-test('a vote for another failure domain that cannot be given keeps no other role waiting', async (t) => {
+/** In virtual time. The voters are of two failure domains, and only the spare 5 of a third. */
+function besideOtherDomain(fifth: { readonly isUp?: () => boolean; readonly catchesUp?: () => boolean }, standbys = 0) {
+  const { isUp = () => true, catchesUp = () => true } = fifth
+  let known: Server[] = members
+  const votes = (): boolean => known[4]!.role === 'voter'
   const asked: string[] = []
   const client: Partial<Client> = {
-    members: () => Promise.resolve(members),
+    members: () => Promise.resolve(known),
     leader: () => Promise.resolve(members[0]!),
-    describe: ({ address } = {}) => Promise.resolve({ failureDomain: idAt(address) === '5' ? 2n : 1n, weight: 0n }),
-    assign: (id, role) => {
+    describe: async ({ address } = {}) => {
+      if (idAt(address) === '5' && !isUp()) throw new DqliteError('NO_CONNECTION', 'nobody listens there')
+      return { failureDomain: [1n, 1n, 2n, 1n, 3n][Number(idAt(address)) - 1]!, weight: 0n }
+    },
+    assign: async (id, role) => {
       asked.push(`${id} ${role}`)
-      return Promise.reject(new DqliteError('TIMEOUT', 'it does not catch up'))
+      if (id === 5n && !catchesUp()) throw new DqliteError('TIMEOUT', 'it does not catch up')
+      known = known.map((each) => (each.id === id ? { ...each, role } : each))
     },
   }
-  const membership = membershipOf(client, { dir: temporaryDirectory(t), targets: { voters: 3, standbys: 1 } })
-  t.teardown(() => membership.stop())
+  const nothing = async (): Promise<void> => undefined
+  const membership = membershipOf(client, {
+    dir: '/nowhere',
+    files: { isJoining: async () => false, markJoining: nothing, unmarkJoining: nothing, writeMembers: nothing },
+    targets: { voters: 3, standbys },
+    rolesAdjustmentMs: 30_000,
+    offlineAfterMs: 1000,
+    isSomebodySilent: () => votes() && !isUp(),
+  })
   membership.start(() => undefined)
-  await until(() => asked.length >= 4, 'four changes')
-  t.deepEqual(asked.slice(0, 4), ['5 voter', '4 standby', '5 standby', '5 voter'])
-})
+  return { asked, votes, stop: () => membership.stop() }
+}
+
+test.serial(
+  'a vote for another failure domain that cannot be given keeps no other role waiting, and is tried ever more rarely',
+  inVirtualTime(async (t) => {
+    let catchesUp = false
+    const { asked, votes, stop } = besideOtherDomain({ catchesUp: () => catchesUp }, 1)
+    await pass(20_000)
+    t.deepEqual(asked, ['5 voter', '5 voter', '4 standby', '5 voter', '5 voter', '5 voter'])
+    catchesUp = true
+    await pass(20_000)
+    t.true(votes())
+    await stop()
+  }),
+)
+
+test.serial(
+  'a member that crashes again and again gets no vote for the sake of its failure domain until it has stopped that',
+  inVirtualTime(async (t) => {
+    let isUp = true
+    const { votes, stop } = besideOtherDomain({ isUp: () => isUp })
+    const voted: boolean[] = []
+    for (let lives = 0; lives < 5; lives++) {
+      await pass(3500)
+      voted.push(votes())
+      isUp = false
+      await pass(4000)
+      isUp = true
+    }
+    t.deepEqual(voted, [true, true, true, false, false])
+    await pass(7000)
+    t.true(votes())
+    await stop()
+  }),
+)
 
 test('a spare that does not answer is not waited for, whatever its failure domain', async (t) => {
   t.deepEqual(await adjust(t, 1, { members, silent: [4n] }), ['5 standby'])

@@ -103,7 +103,7 @@ test('a full disk is not replaced so that one failure domain has the majority of
 
 test('a failure domain with the majority of five voters gives up a vote, though another voter has lost entries', (t) => {
   const next = (...state: string[]): unknown => adjustment({ voters: 5, standbys: 3 }, members(...state), 1n)
-  t.deepEqual(next('v1', 'v1', 'v1', 'v2', 'v3', 's1', 's2'), { role: 'voter', candidates: [7n], isSpreading: true })
+  t.deepEqual(next('v1', 'v1', 'v1', 'v2', 'v3', 's1', 's2'), { role: 'voter', candidates: [7n] })
   t.like(next('v1', 'v1', 'v1', 'v2', 'v3', 's1', 'vl2'), { role: 'spare', candidates: [2n] })
   t.is(next('v1', 'v1', 'v1', 'v1', 'v2', 's2'), undefined, 'of two domains one has it anyway')
 })
@@ -112,6 +112,14 @@ test('a spare that is away is looked for only while a further failure domain wou
   const wants = (state: string): boolean => isWanting(members(...state.split(' ')))
   t.deepEqual(['v1 v1 v2 p-', 'v1 v1 v1 v2 v3 p-'].map(wants), [true, true])
   t.deepEqual(['v1 v1 v2 p1', 'v1 v2 v3 p-', 'v v v p-'].map(wants), [false, false, false])
+})
+
+test('a member on probation gets a vote that is missing, and not that of another', (t) => {
+  const lastOnProbation = (...words: string[]) =>
+    members(...words).map((each, i) => ({ ...each, isOnProbation: i === words.length - 1 }))
+  t.deepEqual(adjustment(targets, lastOnProbation('v', 'v', 'v-', 's'), 1n), { role: 'voter', candidates: [4n] })
+  t.is(adjustment(targets, lastOnProbation('v', 'v', 'v', 's2'), 1n), undefined)
+  t.is(adjustment(targets, lastOnProbation('v', 'v', 'vF', 's'), 1n), undefined)
 })
 
 test('no vote moves to another failure domain while a voter is waited for', (t) => {

@@ -1,0 +1,44 @@
+/**
+ * Who has let the leader down more than once, and has not been there for long enough since: such a member gets no vote that the
+ * cluster can do without. Knows times that it is told; what lets a leader down it does not know.
+ *
+ * One that crashes again and again would hold a vote while it is down, and one that never catches up would keep every other change waiting.
+ */
+import type { ServerId } from '../raft/types.js'
+import type { MemberState } from './roles.js'
+
+/** After the second time: longer than between two looks. Twice as long after each further one. */
+const lengthMinMs = 2000
+const lengthMaxMs = 300_000
+/** So long after the last time. Longer than any probation and a promotion that fails, or they would not stay long. */
+const forgetAfterMs = 4 * lengthMaxMs
+
+interface Term {
+  readonly letDownAtMs: number
+  readonly lengthMs: number
+  beganMs: number
+}
+
+export class Probation {
+  readonly #terms = new Map<ServerId, Term>()
+
+  /** Once is no reason: every machine is restarted, and every answer may be lost. */
+  onLetDown(nowMs: number, id: ServerId): void {
+    const before = this.#terms.get(id)
+    const lengthMs = before === undefined ? 0 : Math.min(lengthMaxMs, Math.max(lengthMinMs, 2 * before.lengthMs))
+    this.#terms.set(id, { letDownAtMs: nowMs, lengthMs, beganMs: nowMs })
+  }
+
+  /** One look. For who does not answer it begins anew. */
+  mark(nowMs: number, states: readonly MemberState[]): MemberState[] {
+    for (const [id, { letDownAtMs }] of this.#terms) if (nowMs - letDownAtMs >= forgetAfterMs) this.#terms.delete(id)
+    return states.map((state) => {
+      const term = this.#terms.get(state.id)
+      if (term === undefined) return state
+      if (state.metadata === undefined) term.beganMs = Infinity
+      else term.beganMs = Math.min(term.beganMs, nowMs)
+      const isOnProbation = state.metadata !== undefined && nowMs - term.beganMs < term.lengthMs
+      return { ...state, isOnProbation }
+    })
+  }
+}
