@@ -84,7 +84,7 @@ export class SnapshotKeeper {
   #lastIndex: Index
   /** Bytes of entries applied since the newest one began, and the size of that one. */
   #bytesSince = 0
-  #contentBytes = 0
+  #contentBytes: number
   #growth: number
   /** One found no room, or was given up. */
   #isOwed = false
@@ -113,7 +113,7 @@ export class SnapshotKeeper {
     this.#options = options
     this.#headroom = new Headroom(options.directory, options.stateMachine, options.raft)
     this.#isFragmented = options.directory.log.isFragmented
-    this.#databaseBytes = options.directory.snapshots.newestBytes
+    this.#contentBytes = this.#databaseBytes = options.directory.snapshots.newestBytes
     this.#lastIndex = options.newest?.last.index ?? 0
     this.#growth = this.#drawGrowth()
     void this.#headroom.measure() // a leader may send much before any of it is applied
@@ -463,7 +463,7 @@ export class SnapshotKeeper {
       await stored.close()
     }
     this.#lastIndex = index
-    this.#databaseBytes = stored.contentBytes
+    this.#contentBytes = this.#databaseBytes = stored.contentBytes
     this.#bytesSince = 0
     void this.#headroom.measure()
     return true

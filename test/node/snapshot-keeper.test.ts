@@ -13,8 +13,8 @@ const noRoom = Object.assign(new Error('no room'), { code: 'ENOSPC' })
 /** Longer than the first pause after a snapshot that found no room. */
 const pauseMs = 3000
 
-function keeping(t: ExecutionContext, limits: Partial<NodeLimits> = {}) {
-  const node = driven(t, { snapshotThreshold: 4, snapshotTrailing: 4, ...limits })
+function keeping(t: ExecutionContext, limits: Partial<NodeLimits> = {}, newestBytes = 0) {
+  const node = driven(t, { snapshotThreshold: 4, snapshotTrailing: 4, ...limits }, 'lease', undefined, { newestBytes })
   /** What follows from applying this entry. */
   const apply = async (index: number, bytes = 64): Promise<string[]> => {
     node.hand({ committed: [commandEntry(index, bytes)] })
@@ -60,6 +60,34 @@ test.serial('many entries must have some bytes, and many bytes need not be many 
   t.deepEqual([await apply(10), (await apply(11))[0], await apply(20)], [[], 'take 11', []])
   t.is((await apply(21))[0], 'take 21')
   t.is((await apply(22, 1024 * 1024))[1], 'take 22')
+})
+
+test.serial(
+  "the log must outgrow a snapshot that was found at the start, or a leader's, as it must our own",
+  async (t) => {
+    const started = keeping(t, {}, 100)
+    t.deepEqual([await started.apply(10, 599), (await started.apply(11, 1))[0]], [[], 'take 11'])
+    const { apply, arrive, hand, did } = keeping(t)
+    await arrive(snapshotAt(30))
+    hand({ snapshot: snapshotAt(30) })
+    await did()
+    t.deepEqual([await apply(40, 47), (await apply(41, 1))[0]], [[], 'take 41'])
+  },
+)
+
+test.serial('that the older one had to go is said once an hour', async (t) => {
+  const { apply, hold, did, directory, seen } = keeping(t)
+  directory.snapshots.dropOlder = async () => true
+  const said: number[] = []
+  for (const [i, ms] of [0, 3_500_000, 100_000].entries()) {
+    seen.nowMs += ms
+    const end = hold(`take ${10 + i}`)
+    await apply(10 + i)
+    end(noRoom)
+    await did()
+    said.push(seen.warnings.filter((text) => text.startsWith('the older of two')).length)
+  }
+  t.deepEqual(said, [1, 1, 2])
 })
 
 test.serial(

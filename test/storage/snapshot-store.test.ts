@@ -375,6 +375,17 @@ test('a snapshot is written over an old one that is longer, but not under a read
   t.deepEqual([again.restored.snapshot, again.warnings], [at(6), []])
 })
 
+test('an older snapshot that cannot be deleted has made no room, and harms no start', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  for (const index of [2, 3]) await take(opened, index)
+  disk.fault = ({ kind }) => (kind === 'unlink' ? 'EIO' : undefined)
+  t.false(await opened.snapshots.dropOlder())
+  t.regex(opened.warnings.join(), /delete an old snapshot/)
+  disk.fault = undefined
+  await opened.close()
+  t.deepEqual((await open(disk)).restored.snapshot, at(3))
+})
+
 test('an old snapshot that somebody has deleted to make room is not missed', async (t) => {
   const { disk, opened } = await withEntries(10)
   for (const index of [2, 3, 4]) await take(opened, index)

@@ -34,7 +34,7 @@ export function driven(
   limits: Partial<NodeLimits> = {},
   readConsistency: ReadConsistency = 'lease',
   pages?: RaftDriverOptions['pages'],
-  { startsFull = false } = {},
+  { startsFull = false, newestBytes = 0 } = {},
 ) {
   mock.timers.reset()
   mock.timers.enable({ apis: ['setTimeout', 'setInterval'] })
@@ -97,7 +97,7 @@ export function driven(
     },
     snapshots: {
       newest: undefined as SnapshotDescription | undefined,
-      newestBytes: 0,
+      newestBytes,
       hurry: () => undefined,
       dropOlder: async () => false,
       take: ({ last }: SnapshotDescription) => work(`take ${last.index}`),
@@ -112,6 +112,7 @@ export function driven(
       },
       openNewest: async () => ({
         description: directory.snapshots.newest,
+        contentBytes: 8,
         content: [new Uint8Array(8)],
         close: () => work('close snapshot'),
       }),
