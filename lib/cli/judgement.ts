@@ -244,7 +244,7 @@ function judgeHealthy(survey: Survey, leader: Answer): Judgement {
   })
   if (unable.length > 0)
     todo.push(`Standbys whose disks are full or stand still could not replace a voter now: ${names(unable)}.`)
-  todo.push(...sayCrowded(survey))
+  todo.push(...sayCrowded(survey, leader))
   const ending = view.filter((one) => answering(one)?.figures?.certificate?.isEnding === true)
   if (ending.length > 0) todo.push(`Renew the certificates of ${names(ending)}.`)
   const nothing = sayMisnamed(survey) === '' ? 'Nothing to do.' : 'Nothing else to do.'
@@ -252,16 +252,24 @@ function judgeHealthy(survey: Survey, leader: Answer): Judgement {
 }
 
 /** Only where other members could help it: of two failure domains one always has the majority. */
-function sayCrowded({ view, voters, majority, answering }: Survey): string[] {
+function sayCrowded({ view, voters, majority, answering }: Survey, leader: Answer): string[] {
   const mayFail = voters.length - majority
-  const domains = Map.groupBy(view, (one) => answering(one)?.failureDomain)
+  const able = view.filter((one) => one.role === 'voter' || answering(one)?.figures?.disk !== 'full')
+  const domains = Map.groupBy(able, (one) => answering(one)?.failureDomain)
   domains.delete(undefined)
   const usable = domains.values().reduce((sum, { length }) => sum + Math.min(length, mayFail), 0)
-  if (usable < voters.length) return []
+  // An even number survives no more than one less.
+  if (usable < 2 * mayFail + 1) return []
+  // Older apps of go-dqlite move no votes for this.
+  const byItself = leader.figures === undefined ? '' : ', or wait until Apps have'
+  const remedy =
+    usable < voters.length
+      ? 'add a voter elsewhere, or take one of those votes'
+      : `give votes to members elsewhere${byItself}`
   return [...domains].flatMap(([domain, members]) => {
     const { length } = members.filter(({ role }) => role === 'voter')
     if (length <= mayFail) return []
-    return `It would stop with failure domain ${domain}, which has ${length} of the voters: give votes to members elsewhere, or wait until Apps have.`
+    return `It would stop with failure domain ${domain}, which has ${length} of the voters: ${remedy}.`
   })
 }
 

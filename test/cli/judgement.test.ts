@@ -519,6 +519,18 @@ test('a failure domain that the cluster would not survive is named, if other mem
     t.regex(text, /Nothing to do/)
 })
 
+test('what helps against that depends on who leads, on room, and on the number of voters', (t) => {
+  const advice = (fourth: 'voter' | 'standby', figures?: Parameters<typeof withFigures>[1]): string => {
+    const given = answers(serversOf('voter', 'voter', 'voter', fourth), [1, 1, 1, 1])
+    const placed = given.map((one, i) => ({ ...one, failureDomain: [7n, 7n, 2n, 3n][i] }))
+    return judgeSurvey(figures === undefined ? placed : withFigures(placed, figures)).advice
+  }
+  t.regex(advice('standby'), /give votes to members elsewhere\.$/)
+  t.regex(advice('standby', [{ state: 'leader' }, {}, {}, {}]), /or wait until Apps have\.$/)
+  t.notRegex(advice('standby', [{ state: 'leader' }, {}, {}, { disk: 'full' }]), /failure domain/)
+  t.regex(advice('voter'), /domain 7, which has 2 of the voters: add a voter elsewhere, or take one of those votes\.$/)
+})
+
 test('a certificate that is ending is remarked on', (t) => {
   const given = withFigures(answers(three, [1, 1, 1]), [
     { state: 'leader', certificate: { leftMs: 5_000_000, isEnding: false } },
