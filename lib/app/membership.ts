@@ -24,6 +24,7 @@ import {
   adjustment,
   hasSurplusVote,
   isNowhere,
+  isSpreader,
   isWanting,
   placedLeaders,
   roleAtStart,
@@ -400,12 +401,25 @@ export class Membership {
     const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members))
     const role = roleAtStart(targets, states, identity.id)
     if (role === undefined) return
+    // To ask for less would take the vote again that it may be getting. But a leader that does not look hears of no spare that is back.
+    if (isSpreader(targets, states, identity.id) && (await this.#hearsFromLeader())) return
     const others = states.filter((each) => each.role !== 'voter' && each.id !== identity.id)
     if (role === 'voter' && states.filter((each) => each.role === 'voter').length === 1) {
       const candidates = secondVoters(others).map(({ id }) => id)
       await this.#assignFirst('voter', candidates, signal)
     }
     await client.assign(identity.id, role, { signal })
+  }
+
+  /** Within the time in which a leader that watches has looked. A spare is sent nothing, unless it is being given a role. */
+  async #hearsFromLeader(): Promise<boolean> {
+    const hears = (): boolean => this.#options.status().leader !== undefined
+    const endMs = performance.now() + 2 * watchMs
+    while (!hears() && !this.#isStopping() && performance.now() < endMs) {
+      this.#isDue = false
+      await this.#sleep(endMs - performance.now())
+    }
+    return hears()
   }
 
   /** True if one of them has the role now. */

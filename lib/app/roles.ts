@@ -96,7 +96,7 @@ function bestFirst(members: readonly Online[], domains: ReadonlySet<bigint>): On
 }
 
 /**
- * Full disks first, then who has lost entries, unless a failure domain would go with one, or keep a majority, and need not; then those whose
+ * Last the voters without whom those with room would be no majority. Else full disks first, then who has lost entries, unless a failure domain would go with one, or keep a majority, and need not; then those whose
  * failure domain has the most others of their role, then those outside `leaderDomain`, then the heavier ones. Never the leader.
  */
 function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?: bigint): Online[] {
@@ -105,10 +105,13 @@ function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?:
   const isPlaced = (each: Online): number => Number(each.metadata.failureDomain === leaderDomain)
   const hasLost = (each: Online): number => Number(each.health?.isCatchingUp === true)
   const isAlone = (each: Online): number => Number(size(each) === 1)
+  const hasRoomToSpare = spareVoters(withRoom(members).length - 1, members.length - 1) >= 0
+  const isNeeded = (each: Online): number => Number(each.role === 'voter' && !isFull(each) && !hasRoomToSpare)
   return members
     .filter(({ id }) => id !== leader)
     .sort(
       (a, b) =>
+        isNeeded(a) - isNeeded(b) ||
         isAlone(a) - isAlone(b) ||
         crowdingWithout(a) - crowdingWithout(b) ||
         Number(isFull(b)) - Number(isFull(a)) ||
@@ -257,11 +260,15 @@ export function roleAtStart(targets: RoleTargets, members: readonly MemberState[
   const online = members.filter(isOnline)
   const count = (role: Role): number => online.filter((each) => each.role === role).length
   if (count('voter') < targets.voters && !isFull(member)) return 'voter'
-  // The leader may be about to give it a vote, which to ask for less would take again. Nor does it ask for that: all of its
-  // failure domain that start now would, and the majority would depend on them.
-  if (spreaders(targets, online).some(({ id }) => id === self)) return undefined
   return count('standby') < targets.standbys ? 'standby' : undefined
 }
+
+/**
+ * The leader has a reason to give it a vote, for the sake of its failure domain. It does not ask for that: all of its domain that
+ * start now would, and the majority would depend on them.
+ */
+export const isSpreader = (targets: RoleTargets, members: readonly MemberState[], self: ServerId): boolean =>
+  spreaders(targets, members.filter(isOnline)).some(({ id }) => id === self)
 
 /** Who takes over the role of a member that leaves; undefined: nobody can, or there is nothing to take over. */
 export function successors(members: readonly MemberState[], self: ServerId): RoleChange | undefined {

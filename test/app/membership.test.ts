@@ -312,6 +312,12 @@ test('the third member has the stand-by promoted before itself: if it dies meanw
   t.deepEqual(await adjust(t, 2, { members: three }, third), ['2 voter', '3 voter'])
 })
 
+const nothing = async (): Promise<void> => undefined
+const withoutFiles = {
+  dir: '/nowhere',
+  files: { isJoining: async () => false, markJoining: nothing, unmarkJoining: nothing, writeMembers: nothing },
+}
+
 /** In virtual time. The voters are of two failure domains, and only the spare 5 of a third. */
 function besideOtherDomain(fifth: { readonly isUp?: () => boolean; readonly catchesUp?: () => boolean }, standbys = 0) {
   const { isUp = () => true, catchesUp = () => true } = fifth
@@ -331,10 +337,8 @@ function besideOtherDomain(fifth: { readonly isUp?: () => boolean; readonly catc
       known = known.map((each) => (each.id === id ? { ...each, role } : each))
     },
   }
-  const nothing = async (): Promise<void> => undefined
   const membership = membershipOf(client, {
-    dir: '/nowhere',
-    files: { isJoining: async () => false, markJoining: nothing, unmarkJoining: nothing, writeMembers: nothing },
+    ...withoutFiles,
     targets: { voters: 3, standbys },
     rolesAdjustmentMs: 30_000,
     offlineAfterMs: 1000,
@@ -377,6 +381,39 @@ test.serial(
     await stop()
   }),
 )
+
+for (const [isSentFor, expected] of [
+  [true, []],
+  [false, ['4 standby']],
+] as const)
+  test.serial(
+    `a spare of another failure domain that starts ${isSentFor ? 'leaves its role to a leader that is giving it one' : 'does not stay without the data where the leader is not looking'}`,
+    inVirtualTime(async (t) => {
+      const asked: string[] = []
+      let leader: Server | undefined
+      const client: Partial<Client> = {
+        members: () => Promise.resolve(members),
+        leader: () => Promise.resolve(members[0]!),
+        describe: async ({ address } = {}) => ({ failureDomain: idAt(address) === '4' ? 2n : 1n, weight: 0n }),
+        assign: async (id, role) => void asked.push(`${id} ${role}`),
+      }
+      const membership = membershipOf(client, {
+        ...withoutFiles,
+        identity: members[3]!,
+        targets: { voters: 3, standbys: 1 },
+        isLeading: () => false,
+        status: () => ({ isCatchingUp: false, leader, servers: [] }),
+      })
+      const ready = new Promise<void>((resolve) => membership.start(resolve))
+      await pass(500)
+      membership.wake() // for another reason
+      await pass(500)
+      if (isSentFor) leader = members[0]
+      await ready
+      t.deepEqual(asked, [...expected])
+      await membership.stop()
+    }),
+  )
 
 test('a spare that does not answer is not waited for, whatever its failure domain', async (t) => {
   t.deepEqual(await adjust(t, 1, { members, silent: [4n] }), ['5 standby'])

@@ -114,6 +114,13 @@ test('a spare that is away is looked for only while a further failure domain wou
   t.deepEqual(['v1 v1 v2 p1', 'v1 v2 v3 p-', 'v v v p-'].map(wants), [false, false, false])
 })
 
+test('of too many voters those stay without whom nothing could be stored, whatever their failure domains', (t) => {
+  t.deepEqual(adjustment(targets, members('v', 'v', 'v', 'vf1', 'vf2'), 1n), {
+    role: 'spare',
+    candidates: [4n, 5n, 2n, 3n],
+  })
+})
+
 test('a member on probation gets a vote that is missing, and not that of another', (t) => {
   const lastOnProbation = (...words: string[]) =>
     members(...words).map((each, i) => ({ ...each, isOnProbation: i === words.length - 1 }))
@@ -139,7 +146,6 @@ test('a member that starts becomes a voter, else a stand-by, else nothing', (t) 
   t.is(roleAtStart(targets, members('v', 'p', 'p'), 3n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v-', 'p'), 4n), 'voter')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 'p'), 4n), 'standby')
-  t.is(roleAtStart(targets, members('v', 'v', 'v', 'p1'), 4n), undefined, 'the leader gives its domain a vote')
   t.is(roleAtStart(targets, members('v', 'v-', 'v-', 'p'), 4n), undefined, 'it would only raise the majority')
   t.is(roleAtStart(targets, members('v', 'v', 'pf'), 3n), 'standby', 'its disk is full')
   t.is(roleAtStart(targets, members('v', 'v', 'v', 's', 's', 's', 'p'), 7n), undefined)
