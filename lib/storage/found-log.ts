@@ -301,8 +301,9 @@ export class LogReader {
         // The first block was never written, but a later one was; or the block is damaged. Kept, in case of the latter.
         if (bytes.byteLength >= 8 && formatOf(bytes) !== 0n)
           throw refused(corrupt(name, damage!.problem), this.#lossAdvice(name, next))
-        onWarning(`${name} has no beginning: its first write was interrupted; it is set aside`)
-        repair.setAside([name])
+        onWarning(`${name} has no beginning: its first write was interrupted`)
+        repair.unlink([name])
+        repair.tail = { name, offset: 0, bytes }
         ended = { name, problem: 'its first write was interrupted' }
         continue
       }

@@ -240,7 +240,7 @@ test('open segments are closed in order, unused ones are removed', async (t) => 
   t.true(segments(disk).every((name) => /^\d/.test(name)))
 })
 
-test('an open segment whose first write was lost is set aside', async (t) => {
+test('an open segment whose first write was lost is kept as other interrupted writes are', async (t) => {
   const { disk } = await written({ last: 2, stop: 'close' })
   const torn = Buffer.alloc(segmentBytes)
   torn.fill(7, 4096, 8192)
@@ -254,7 +254,8 @@ test('an open segment whose first write was lost is set aside', async (t) => {
   const opened = await open(disk)
   t.is(opened.log.lastIndex, 2)
   t.regex(opened.warnings.join(), /open-1/)
-  t.true(names(disk).some((name) => /^corrupt-\d+-open-1$/.test(name)))
+  const copy = names(disk).find((name) => /^corrupt-\d+-open-1-from-0$/.test(name))!
+  t.deepEqual(Buffer.from(disk.peek(file(copy))!), torn.subarray(0, 8192))
   await opened.close()
 })
 
