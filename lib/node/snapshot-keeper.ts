@@ -213,7 +213,7 @@ export class SnapshotKeeper {
       this.#contentBytes = contentBytes
       this.#growth = this.#drawGrowth()
       try {
-        if (this.#deservesReserve(contentBytes, logBytes)) await directory.room.relieve({ withReserve: true })
+        if (this.#deservesReserve(contentBytes, logBytes)) await this.#giveReserve(contentBytes)
         // Where room is short it is not paced: the log must not get there first.
         const grownBytes = (): number => (this.#headroom.isShort ? Infinity : this.#bytesSince)
         await this.#headroom.during(directory.snapshots.take(snapshot, contentBytes, image.content(), grownBytes))
@@ -246,6 +246,16 @@ export class SnapshotKeeper {
   #deservesReserve(contentBytes: number, logBytes: number): boolean {
     const { directory, limits } = this.#options
     return directory.room.isFull && contentBytes <= limits.diskReserveBytes && logBytes > 2 * limits.diskReserveBytes
+  }
+
+  /**
+   * If that has not been enough, the spare segments too. Only for one that is sure to fit then: others' files may take what it leaves, and
+   * without a segment a new leader answers no read.
+   */
+  async #giveReserve(contentBytes: number): Promise<void> {
+    const { room, freeBytes } = this.#options.directory
+    await room.relieve({ withReserve: true })
+    if (this.#isOwed) await room.unprepare(contentBytes - (await freeBytes()))
   }
 
   /** What the log keeps before the newest snapshot is for others, and for bad luck: without room there is no next snapshot. */

@@ -61,7 +61,16 @@ export interface OpenedDirectory {
   /** Whether there is any; whoever stops closes it first, so that nothing waits for it any more. */
   readonly room: Pick<
     Room,
-    'isFull' | 'isClosed' | 'onChange' | 'close' | 'declareFull' | 'relieve' | 'sweep' | 'addPreparer' | 'whenNotFull'
+    | 'isFull'
+    | 'isClosed'
+    | 'onChange'
+    | 'close'
+    | 'declareFull'
+    | 'relieve'
+    | 'unprepare'
+    | 'sweep'
+    | 'addPreparer'
+    | 'whenNotFull'
   >
   /** As `Disk.freeBytes`. */
   readonly freeBytes: () => Promise<number>

@@ -38,6 +38,7 @@ export class Room {
   readonly #lastResorts: (() => Promise<boolean>)[] = []
   /** Prepare what should be there; true if it is. */
   readonly #preparers: (() => Promise<boolean>)[] = []
+  readonly #undoers: ((bytesMin: number) => Promise<void>)[] = []
   #isReserved = false
   #isFull = false
   #isClosed = false
@@ -80,8 +81,10 @@ export class Room {
     this.#lastResorts.push(giveUp)
   }
 
-  addPreparer(prepare: () => Promise<boolean>): void {
+  /** `undo`: see `unprepare`. */
+  addPreparer(prepare: () => Promise<boolean>, undo?: (bytesMin: number) => Promise<void>): void {
     this.#preparers.push(prepare)
+    if (undo !== undefined) this.#undoers.push(undo)
   }
 
   /** Sets the reserve aside, in the background. */
@@ -119,6 +122,14 @@ export class Room {
   /** So many bytes are being written. On a full disk they may have been given the reserve, which a spare segment must not take. */
   lend(bytes: number, written: Promise<unknown>): void {
     if (this.#isFull && bytes <= this.#options.reserveBytes) this.#lent = Promise.allSettled([written])
+  }
+
+  /**
+   * On a full disk what is prepared goes, if that frees so many bytes; the next look prepares it again. It comes before the reserve, at
+   * a start too: so it may have the reserve's room.
+   */
+  async unprepare(bytesMin: number): Promise<void> {
+    if (this.#isFull) for (const undo of this.#undoers) await undo(bytesMin)
   }
 
   /** As `relieve`, but disturbs nothing that is being written. */

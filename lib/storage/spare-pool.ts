@@ -68,7 +68,10 @@ export class SparePool {
     this.#usedSegments = options.usedSegments
     this.#room = options.room
     this.#onWarning = options.onWarning
-    this.#room.addPreparer(() => this.#prepare())
+    this.#room.addPreparer(
+      () => this.#prepare(),
+      (bytesMin) => this.#unprepare(bytesMin),
+    )
   }
 
   nextCounter(): number {
@@ -93,18 +96,29 @@ export class SparePool {
   /** Prepares in the background what is missing. */
   fill(): void {
     if (this.#waitsForRoom && !this.#isClosed) return
-    this.#working ??= this.#work().finally(() => {
-      this.#working = undefined
-      if (this.#waiting.length > 0) this.fill()
-    })
+    this.#working ??= this.#work().finally(this.#onWorked)
+  }
+
+  readonly #onWorked = (): void => {
+    this.#working = undefined
+    if (this.#waiting.length > 0) this.fill()
   }
 
   /** There may be room again. True: everything is there that should be. */
   async #prepare(): Promise<boolean> {
+    if (this.#waitsForRoom) await this.#working // spares are being removed
     this.#waitsForRoom = false
     this.fill()
     await this.#working
     return !this.#waitsForRoom
+  }
+
+  async #unprepare(bytesMin: number): Promise<void> {
+    if (this.#working !== undefined || this.#spares.length * this.#segmentBytes < bytesMin) return
+    this.#waitsForRoom = true
+    this.#created -= this.#spares.length
+    this.#working = this.#removeSpares().finally(this.#onWorked)
+    await this.#working
   }
 
   async #work(): Promise<void> {
@@ -192,6 +206,10 @@ export class SparePool {
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#working
+    await this.#removeSpares()
+  }
+
+  async #removeSpares(): Promise<void> {
     for (const { counter, file } of this.#spares.splice(0)) {
       const name = path.join(this.#dir, openSegmentName(counter))
       await tidy(`close ${name}`, file.close(), this.#onWarning)

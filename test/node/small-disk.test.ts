@@ -599,6 +599,30 @@ for (const [source, limits] of [
     })
   })
 
+for (const [rows, outcome] of [
+  [4, 'go to a snapshot that fits into them'],
+  [20, 'stay if the snapshot would not fit all the same'],
+] as const)
+  test.serial(`spare segments that have taken the room of the reserve at a start ${outcome}`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { options, nodes, disks, write } = await started(cluster, 1, rows, { diskReserveBytes: 512 * KiB })
+      await write(100)
+      await cluster.do(() => nodes[0]!.close())
+      const before = disks[0]!.platters
+      const unlinked: string[] = []
+      const node = await cluster.start(1, options, ({ platters }) => {
+        for (const name of before.paths()) platters.poke(name, before.peek(name))
+        platters.capacityBytes = platters.usedBytes + 2.5 * segmentBytes
+        platters.fault = ({ kind, path }) => void (kind === 'unlink' && unlinked.push(path))
+      })
+      await cluster.world.run(20_000)
+      const fits = rows === 4
+      t.deepEqual([node.status.disk, unlinked.includes('/data/open-2')], [fits ? 'good' : 'full', fits])
+      if (fits) await write(20)
+    })
+  })
+
 test.serial('writes stop before the log has taken the room of a slow snapshot, and go on after it', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
