@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { Client } from '../../lib/client/client.js'
+import type { NodeMetrics } from '../../lib/codec/node-metrics.js'
 import { askProbe } from '../probe.js'
 import type { Column, Figures } from '../report/measurement.js'
 import { quantile } from '../report/statistics.js'
@@ -98,7 +99,10 @@ export const loopCases: readonly { readonly title: string; readonly before?: Wor
     title: 'a snapshot is sent and restored',
     async before(client) {
       await client.assign(3, 'spare')
-      await writeUntilSnapshots(client, 2)
+      const missedIndex = (await client.metrics())!.lastIndex + 1
+      // The leader keeps its log for a while for one that may come back (decision 50).
+      const hasMissed = ({ lastIndex, log }: NodeMetrics): boolean => lastIndex - log.entries >= missedIndex
+      while (!hasMissed((await client.metrics())!)) await writeUntilSnapshots(client, 1)
     },
     async work(client, { addresses }) {
       const installed = async () => (await client.metrics({ address: addresses[2]! }))!.snapshotsInstalled
