@@ -2,9 +2,8 @@
  * Applies what is committed to the state machine, in order, without holding the loop: small entries at once, large ones in
  * parts, those that are no longer in memory from the log. Does not know why an entry is committed, nor who waits for it.
  */
-import type { Entry, Index } from '../raft/types.js'
+import { hasData, type Entry, type Index } from '../raft/types.js'
 import type { PageKeeper } from './page-keeper.js'
-import { hasData } from './sender.js'
 import type { StateMachine } from './state-machine.js'
 
 export interface ApplierOptions {

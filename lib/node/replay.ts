@@ -3,8 +3,7 @@
  * loop: with one at a time, a follower whose turns are long would apply less than it receives, for good. Does not know what entries
  * hold, nor files.
  */
-import type { Entry, Index } from '../raft/types.js'
-import { hasData } from './sender.js'
+import { hasData, type Entry, type Index } from '../raft/types.js'
 
 /** No further read begins while so many are ahead, or so many bytes. */
 const readsAheadMax = 6

@@ -18,6 +18,7 @@ import type {
   ServerId,
   Term,
 } from '../raft/types.js'
+import { hasData } from '../raft/types.js'
 import type { OpenedDirectory } from '../storage/open.js'
 
 export interface SenderOptions {
@@ -240,8 +241,4 @@ function isLarge({ entries }: AppendEntries): boolean {
   let bytes = 0
   for (const entry of entries) bytes += entry.byteLength
   return bytes > summedAtOnceBytesMax
-}
-
-export function hasData(entry: Entry): boolean {
-  return entry.type !== 'command' || entry.data !== undefined
 }

@@ -84,7 +84,7 @@ import type {
   SnapshotDescription,
   Term,
 } from './types.js'
-import { indexMax, termMax } from './types.js'
+import { hasData, indexMax, termMax } from './types.js'
 
 export type { RaftOptions, RestoredState } from './core.js'
 
@@ -610,8 +610,16 @@ function evict(core: Core): void {
   const neededFrom = core.state === 'leader' ? heldByAll(core) + 1 : Infinity
   core.log.evict(Math.min(core.lastApplied, core.lastPersisted), neededFrom)
   // A follower's acknowledgements do not wait for its state machine, which may be replaying a long log: nothing holds the leader back.
-  if (core.state !== 'leader')
-    core.log.evict(Math.min(core.commitIndex, core.lastPersisted), 0, core.options.pipelineBytesMax)
+  if (core.state === 'leader') return
+  // Then what comes is far from being needed, and the bound of a pipeline is that of the largest transaction.
+  const extraBytes = isReplaying(core) ? 0 : core.options.pipelineBytesMax
+  core.log.evict(Math.min(core.commitIndex, core.lastPersisted), 0, extraBytes)
+}
+
+/** The next entry to be applied has left the memory. */
+function isReplaying({ log, lastApplied }: Core): boolean {
+  const next = lastApplied + 1
+  return next >= log.firstIndex && next <= log.lastIndex && !hasData(log.at(next))
 }
 
 function snapshotTaken(core: Core, snapshot: SnapshotDescription, trailing: number): void {

@@ -63,6 +63,8 @@ export interface ConfigurationEntry extends EntryBase {
 
 export type Entry = CommandEntry | BarrierEntry | ConfigurationEntry
 
+export const hasData = (entry: Entry): boolean => entry.type !== 'command' || entry.data !== undefined
+
 /** What a snapshot stands for: the state after `last`, with the last committed configuration at or before it. */
 export interface SnapshotDescription {
   readonly last: EntryId

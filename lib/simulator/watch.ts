@@ -10,6 +10,7 @@ import type { Engine } from '../engine/database.js'
 import type { NodeLimits } from '../options.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type { Entry, EntryId, Index, RaftEvent, Ready, Refusal, ServerId, Term } from '../raft/types.js'
+import { hasData } from '../raft/types.js'
 import { crc32 } from '../storage/addon-storage.js'
 import type { FaultyDisk } from './faulty-disk.js'
 import type { World } from './world.js'
@@ -279,8 +280,7 @@ export class Watch {
       promised.last = entry.index
       if (!member.isDamaged) this.checkKnown(member.name, entry)
       const prevTerm = entry.index === 1 ? 0 : before?.index === entry.index - 1 ? before.term : undefined
-      const hasData = entry.type !== 'command' || entry.data !== undefined
-      if (!member.isDamaged && prevTerm !== undefined && hasData)
+      if (!member.isDamaged && prevTerm !== undefined && hasData(entry))
         this.#learn(entry.index, entry.term, fingerprintOf(entry), prevTerm)
       before = entry
     }
@@ -292,7 +292,7 @@ export class Watch {
 
   /** An entry on a disk is one that somebody has made. */
   checkKnown(name: string, entry: Entry): void {
-    if (entry.index === 1 || (entry.type === 'command' && entry.data === undefined)) return
+    if (entry.index === 1 || !hasData(entry)) return
     check(
       this.#made.get(entryKey(entry.index, entry.term))?.has(fingerprintOf(entry)) === true,
       () => `${name} starts with an entry ${entry.index}/t${entry.term} that nobody has written`,

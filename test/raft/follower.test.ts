@@ -374,19 +374,22 @@ test('entries that outrun the disk are dropped at a bound, and taken again when 
 
 test('entries that outrun the state machine leave memory at a bound, and are handed out to be read back', (t) => {
   const raft = server({ term: 2, pipelineBytesMax: 200, logCacheBytesMax: 100 })
+  const cached: number[] = []
   for (let index = 2; index <= 100; index++) {
     const message = append(2, [index - 1, index === 2 ? 1 : 2], [command(index, 2, bytes(80))])
     receive(raft, 2n, { ...message, commitIndex: index })
     take(raft)
     persist(raft, index, 2)
+    cached.push(raft.cachedBytes)
   }
-  t.deepEqual([raft.commitIndex, raft.lastApplied, raft.cachedBytes], [100, 1, 240])
+  t.deepEqual(cached.slice(0, 6), [80, 160, 240, 240, 80, 80], 'once it has to read them back, only the cache stays')
+  t.deepEqual([raft.commitIndex, raft.lastApplied, raft.cachedBytes], [100, 1, 80])
   raft.step({ type: 'applied', index: 2 })
   const { committed } = take(raft)
   t.is(committed.length, 98)
   t.deepEqual(
     committed.filter((entry) => entry.type === 'command' && entry.data !== undefined).map(({ index }) => index),
-    [98, 99, 100],
+    [100],
   )
 })
 
