@@ -159,7 +159,12 @@ export async function readFully(
 }
 
 /** A whole file, or `undefined` if there is none. Larger than `bytesMax`: only that much and a byte more. */
-export async function readWhole(disk: Disk, file: string, bytesMax: number): Promise<Buffer | undefined> {
+export async function readWhole(
+  disk: Disk,
+  file: string,
+  bytesMax: number,
+  allocate = (bytes: number): Buffer => Buffer.allocUnsafe(bytes),
+): Promise<Buffer | undefined> {
   let handle: DiskFile
   try {
     handle = await disk.open(file, 'read')
@@ -168,7 +173,7 @@ export async function readWhole(disk: Disk, file: string, bytesMax: number): Pro
     throw error
   }
   try {
-    const bytes = Buffer.allocUnsafe(Math.min(await handle.size(), bytesMax + 1))
+    const bytes = allocate(Math.min(await handle.size(), bytesMax + 1))
     return bytes.subarray(0, await readFully(handle, bytes, 0))
   } finally {
     await handle.close()

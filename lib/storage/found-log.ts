@@ -39,13 +39,13 @@ import {
   setAsideCommand,
   uncountedAdvice,
 } from './advice.js'
+import { EntryCache } from './entry-cache.js'
 import { type ClosedFile, type Listing, readListed } from './listing.js'
 import type { Reading } from './recovery.js'
 import { sayRenamed } from './renamed.js'
 import {
   type ScannedSegment,
   type Segment,
-  entryAt,
   isAllZero,
   isBeginningOf,
   isUnplaced,
@@ -146,7 +146,7 @@ export class LogReader {
     let segments: Segment[] = []
     const damaged: string[] = []
     for (const file of run) {
-      const bytes = await readListed(this.#reading, file.name, segmentBytesMax)
+      const bytes = await readListed(this.#reading, file.name, segmentBytesMax, this.#entries.allocate)
       const scanned = scanSegment(bytes, file.name, file.first, crc32)
       const { segment, damage } = scanned
       const problem =
@@ -409,52 +409,5 @@ export class LogReader {
     if (from <= segment.last + 1 || from > this.#snapshotIndex) return this.#cutAdvice(scanned)
     const command = keepEndCommand(dir, { name, offset, newName: closedSegmentName(from, last) })
     return counted === undefined ? uncountedAdvice(command) : harmlessAdvice(command)
-  }
-}
-
-/** All entries read so far, with the data of the newest ones. */
-class EntryCache {
-  readonly #bytesMax: number
-  #entries: Entry[] = []
-  #bytes = 0
-  /** Commands before this position have lost their data. */
-  #evicted = 0
-
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax
-  }
-
-  get entries(): Entry[] {
-    return this.#entries
-  }
-
-  take(segment: Segment, bytes: Buffer): void {
-    for (let index = segment.first; index <= segment.last; index++) {
-      const place = segment.place(index)
-      let entry: Entry
-      try {
-        entry = entryAt(index, place, bytes, place.offset)
-      } catch (cause) {
-        throw corrupt(segment.name, `entry ${index} does not decode`, cause)
-      }
-      this.#entries.push(entry)
-      if (entry.type === 'command') this.#bytes += entry.byteLength
-    }
-    this.#evict()
-  }
-
-  #evict(): void {
-    for (; this.#bytes > this.#bytesMax; this.#evicted++) {
-      const entry = this.#entries[this.#evicted]!
-      if (entry.type !== 'command') continue
-      this.#entries[this.#evicted] = { ...entry, data: undefined }
-      this.#bytes -= entry.byteLength
-    }
-  }
-
-  clear(): void {
-    this.#entries = []
-    this.#bytes = 0
-    this.#evicted = 0
   }
 }

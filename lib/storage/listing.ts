@@ -65,8 +65,9 @@ export async function readListed(
   { disk, dir }: { readonly disk: Disk; readonly dir: string },
   name: string,
   bytesMax: number,
+  allocate?: (bytes: number) => Buffer,
 ): Promise<Buffer> {
-  const bytes = await readWhole(disk, path.join(dir, name), bytesMax).catch((cause: unknown) => {
+  const bytes = await readWhole(disk, path.join(dir, name), bytesMax, allocate).catch((cause: unknown) => {
     throw diskFailed(`read ${name}`, cause)
   })
   if (bytes === undefined) throw corrupt(name, listedButMissing)

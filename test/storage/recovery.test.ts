@@ -1093,6 +1093,27 @@ test('the newest entries keep their data behind a damaged segment, though older 
   t.deepEqual(kept.map(described), entriesBetween(199, 200, 400).map(described))
 })
 
+test('a start reads a long log through the memory of a few segments, and the entries that it keeps are whole', async (t) => {
+  const { disk, entries } = await written({ last: 300, bytes: 1000, stop: 'close' })
+  const places = new Set<string>()
+  const memories: ArrayBufferLike[] = []
+  const openFile = disk.open.bind(disk)
+  disk.open = async (name, mode) => {
+    const opened = await openFile(name, mode)
+    const read = opened.read.bind(opened)
+    if (/\d{16}-/.test(name))
+      opened.read = (target, position) => {
+        memories.push(target.buffer)
+        places.add(`${memories.indexOf(target.buffer)} ${target.byteOffset}`)
+        return read(target, position)
+      }
+    return opened
+  }
+  const { restored } = await open(disk, { logCacheBytesMax: 40_000 })
+  t.deepEqual(restored.entries.slice(-40).map(described), entries.slice(-40).map(described))
+  t.true(memories.length >= 20 && places.size <= 6, `${places.size} places for ${memories.length} reads`)
+})
+
 test('a damaged note of what was lost is refused, though all else is whole', async (t) => {
   const { disk } = await written({ last: 2, stop: 'close' })
   disk.poke(file(catchUpFileName), Buffer.from('dqlite'))
