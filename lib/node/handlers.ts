@@ -420,8 +420,9 @@ export class Handlers {
   /** §7.14: the committed view of this node, whoever leads: the merged image, then an empty write-ahead log. */
   #dump(client: Client, name: string): void {
     const database = this.#engine.find(name)
-    if (database === undefined || database.isArriving)
-      throw new DqliteError('UNKNOWN_DATABASE', 'database does not exists')
+    if (database === undefined) throw new DqliteError('UNKNOWN_DATABASE', 'database does not exists')
+    if (database.isArriving)
+      throw new DqliteError('BUSY', 'this member is receiving the database: try again later, or ask the leader')
     const image = database.openImage()
     let left = image.byteLength
     let heads: Buffer[]

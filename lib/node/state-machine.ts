@@ -281,6 +281,8 @@ export class StateMachine {
             if (longer !== undefined) this.onConfusedNames.madeByC?.(sayMadeByC(part.name, longer))
             longestName = Math.max(longestName, part.name.length)
             restored.add(part.name)
+            // First, or a member would need twice the memory that it runs in. Nobody reads meanwhile, and a failure is its end.
+            if (this.#engine.find(part.name) !== undefined) this.#engine.drop(part.name)
             target = new RestoreTarget(this.#engine.replicated(part.name), part.mainBytes, part.walBytes)
           } else if (part.type === 'main') target!.main(part.bytes)
           else target!.wal(part.bytes)

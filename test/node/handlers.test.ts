@@ -401,7 +401,9 @@ test('the largest change of members leaves the writers beside it their room', as
   await t.notThrowsAsync(Promise.all([adding.finally(() => (isAdding = false)), write()]))
 })
 
-test('DUMP knows nothing of a database until its first snapshot is restored, and the old one during the next', async (t) => {
+const arriving = '5 this member is receiving the database: try again later, or ask the leader'
+
+test('DUMP is refused while a snapshot is restored, for which the old pages have gone', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
   server.replicator.isLeader = false
@@ -413,15 +415,15 @@ test('DUMP knows nothing of a database until its first snapshot is restored, and
   const seen: (string | number)[] = []
   async function* inHalves(content: Buffer): AsyncGenerator<Uint8Array> {
     yield content.subarray(0, content.length / 2)
-    seen.push(await dumped())
+    seen.push(await dumped(), server.engine.find('test.db')!.pages)
     yield content.subarray(content.length / 2)
   }
   const stateMachine = new StateMachine(server.engine, { checkpointFrames: 1000 })
   for (const rows of [10, 20]) await stateMachine.restore(inHalves(await contentWith(rows)))
-  t.deepEqual([...seen, await dumped()], ['1002 database does not exists', 12, 22])
+  t.deepEqual([...seen, await dumped()], [arriving, 1, arriving, 1, 22])
 })
 
-test('DUMP knows nothing of a database until its first large entry is applied, and the old one during the next', async (t) => {
+test('DUMP is refused until the first large entry of a database is applied, and gives the old one during the next', async (t) => {
   const [leader, follower] = [await startServer(), await startServer()]
   t.teardown(() => Promise.all([leader.close(), follower.close()]))
   follower.replicator.isLeader = false
@@ -455,7 +457,7 @@ test('DUMP knows nothing of a database until its first large entry is applied, a
     seen.push(await dumped())
     await applying
   }
-  t.deepEqual([...seen, await dumped()], ['1002 database does not exists', 10, 20])
+  t.deepEqual([...seen, await dumped()], [arriving, 10, 20])
 })
 
 test('a database that a snapshot does not name is gone when that is restored', async (t) => {
