@@ -34,6 +34,7 @@ import {
   type SnapshotStrategy,
 } from '../options.js'
 import { badFlag, memberId, uint64, wholeNumber } from './flag-values.js'
+import { adaptHeapGrowth } from './heap-growth.js'
 import { tlsFromFlags, type TlsFlags } from './tls-flags.js'
 
 /** Flags as commander hands them over: text, checked here. */
@@ -187,9 +188,7 @@ function tuneCollector(): void {
   // engine/reclaimer.ts knows when to collect.
   v8.setFlagsFromString('--expose-gc')
   collectYoungBy(runInNewContext('gc') as NodeJS.GCFunction)
-  // Pages pass through as Buffers, a few MB of them alive at a time. V8 counts what passed against its small heap and would
-  // mark it again and again under load, for a seventh of the commits; a larger step costs a few MB.
-  v8.setFlagsFromString('--heap-growing-percent=1500')
+  adaptHeapGrowth()
   // Young objects are few. Where processors are busy, a collection would take longest waiting for its helpers to get one.
   v8.setFlagsFromString('--no-parallel-scavenge')
   // Or it marks all the same at 64 MB of buffers, as one large transaction has. Another V8 may not know the flag, and would complain.
