@@ -42,6 +42,7 @@ export class Room {
   #isReserved = false
   #isFull = false
   #isClosed = false
+  #isLooking = false
   #timer: NodeJS.Timeout | undefined
   /** The reserve and the relief, one after the other. */
   readonly #turns = new Turns()
@@ -129,7 +130,8 @@ export class Room {
    * a start too: so it may have the reserve's room.
    */
   async unprepare(bytesMin: number): Promise<void> {
-    if (this.#isFull) for (const undo of this.#undoers) await undo(bytesMin)
+    // A look that has found everything prepared may be the last one.
+    if (this.#isFull && !this.#isLooking) await Promise.all(this.#undoers.map((undo) => undo(bytesMin)))
   }
 
   /** As `relieve`, but disturbs nothing that is being written. */
@@ -198,7 +200,9 @@ export class Room {
   }
 
   readonly #onTimer = (): void => {
+    this.#isLooking = true
     void this.#retry().then((hasAll) => {
+      this.#isLooking = false
       this.#timer = undefined
       if (this.#isClosed) return
       if (hasAll) {

@@ -49,6 +49,20 @@ async function prepared(t: ExecutionContext, options: Partial<OpenOptions> = {})
   }
 }
 
+test('spare segments go only on a full disk, come back, and stay during the look that finds room', async (t) => {
+  const { disk, room, log } = await prepared(t)
+  await room.unprepare(0)
+  t.is(openSegments(disk).length, 3)
+  room.declareFull('test')
+  await room.unprepare(0)
+  t.is(openSegments(disk).length, 1)
+  // Behind that of the spares.
+  room.addPreparer(() => room.unprepare(0).then(() => true))
+  await room.whenNotFull()
+  t.is(openSegments(disk).length, 3)
+  await log.append(entriesBetween(2, 100, 1000))
+})
+
 test('entries that find no segment wait, acknowledge nothing, and go on when there is room', async (t) => {
   const { disk, warnings, opened, log, room } = await prepared(t)
   disk.capacityBytes = disk.usedBytes
