@@ -611,8 +611,9 @@ function evict(core: Core): void {
   core.log.evict(Math.min(core.lastApplied, core.lastPersisted), neededFrom)
   // A follower's acknowledgements do not wait for its state machine, which may be replaying a long log: nothing holds the leader back.
   if (core.state === 'leader') return
-  // Then what comes is far from being needed, and the bound of a pipeline is that of the largest transaction.
-  const extraBytes = isReplaying(core) ? 0 : core.options.pipelineBytesMax
+  // In a replay less, for then it is always reached, and a pipeline has room for the largest transaction. Not nothing: a disk that reads
+  // no faster than the leader writes would never come to the end.
+  const extraBytes = core.options.pipelineBytesMax / (isReplaying(core) ? 8 : 1)
   core.log.evict(Math.min(core.commitIndex, core.lastPersisted), 0, extraBytes)
 }
 

@@ -373,7 +373,7 @@ test('entries that outrun the disk are dropped at a bound, and taken again when 
 })
 
 test('entries that outrun the state machine leave memory at a bound, and are handed out to be read back', (t) => {
-  const raft = server({ term: 2, pipelineBytesMax: 200, logCacheBytesMax: 100 })
+  const raft = server({ term: 2, pipelineBytesMax: 480, logCacheBytesMax: 100 })
   const cached: number[] = []
   for (let index = 2; index <= 100; index++) {
     const message = append(2, [index - 1, index === 2 ? 1 : 2], [command(index, 2, bytes(80))])
@@ -382,14 +382,14 @@ test('entries that outrun the state machine leave memory at a bound, and are han
     persist(raft, index, 2)
     cached.push(raft.cachedBytes)
   }
-  t.deepEqual(cached.slice(0, 6), [80, 160, 240, 240, 80, 80], 'once it has to read them back, only the cache stays')
-  t.deepEqual([raft.commitIndex, raft.lastApplied, raft.cachedBytes], [100, 1, 80])
+  t.deepEqual(cached.slice(5, 10), [480, 560, 560, 160, 160], 'once it has to read them back, less stays')
+  t.deepEqual([raft.commitIndex, raft.lastApplied, raft.cachedBytes], [100, 1, 160])
   raft.step({ type: 'applied', index: 2 })
   const { committed } = take(raft)
   t.is(committed.length, 98)
   t.deepEqual(
     committed.filter((entry) => entry.type === 'command' && entry.data !== undefined).map(({ index }) => index),
-    [100],
+    [99, 100],
   )
 })
 
