@@ -1,5 +1,5 @@
 /**
- * How many TLS handshakes each IP address has begun without one that was welcome. Knows addresses and counts; does not know what
+ * How many TLS handshakes each IP address has begun without one that was welcome, and in which order. Knows addresses and counts; does not know what
  * a handshake is, nor what follows from a count.
  */
 
@@ -9,16 +9,22 @@ const addressesMax = 4096
 /** An address is undefined where there is none, as with a Unix socket: nothing is counted then. */
 export class Reputation {
   readonly #welcome = new Set<string>()
-  readonly #tries = new Map<string, number>()
+  readonly #tries = new Map<string, { readonly count: number; readonly last: number }>()
+  #allTries = 0
 
   /** 0 once anybody from there has been welcome: behind a proxy all have one address. */
   vainTriesOf(from: string | undefined): number {
-    return from === undefined ? 0 : (this.#tries.get(from) ?? 0)
+    return from === undefined ? 0 : (this.#tries.get(from)?.count ?? 0)
+  }
+
+  /** The later its last vain one began, the higher. */
+  lastTryOf(from: string | undefined): number {
+    return from === undefined ? 0 : (this.#tries.get(from)?.last ?? 0)
   }
 
   onBegun(from: string | undefined): void {
     if (from === undefined || this.#welcome.has(from)) return
-    trim(this.#tries.set(from, this.vainTriesOf(from) + 1))
+    trim(this.#tries.set(from, { count: this.vainTriesOf(from) + 1, last: ++this.#allTries }))
   }
 
   onWelcome(from: string | undefined): void {
@@ -29,6 +35,6 @@ export class Reputation {
   }
 }
 
-function trim(addresses: Set<string> | Map<string, number>): void {
+function trim(addresses: Set<string> | Map<string, unknown>): void {
   if (addresses.size > addressesMax) addresses.delete(addresses.keys().next().value!)
 }

@@ -19,8 +19,8 @@ const beginsPerTurnMax = 4
 const patienceMs = 1000
 /** An address that has begun so many, of which none was welcome, is suspect. No fewer than may run at once: a crowd may come from one. */
 const vainTriesMax = lanesMax
-/** Between two handshakes of all suspects together. One may cost 10 ms: so they get a fifth of the loop at most. */
-const suspectsPauseMs = 50
+/** All suspects pause for about five times what each one's handshake costs the loop: a signature, and to read what it shows. */
+const suspectsPauseMs = { perHandshake: 5, perKiB: 1.5 }
 
 export interface Accepting {
   /** The IP address it comes from. */
@@ -44,6 +44,8 @@ export class TlsAcceptor {
   readonly #reputation = new Reputation()
   #begunInTurn = 0
   #suspectsPause: NodeJS.Timeout | undefined
+  /** Follows that one. */
+  #nextPauseMs = 0
 
   constructor(credentials: Shown) {
     this.#credentials = credentials
@@ -57,7 +59,8 @@ export class TlsAcceptor {
     this.#next()
   }
 
-  readonly #isSuspect = ({ from }: Accepting): boolean => this.#reputation.vainTriesOf(from) >= vainTriesMax
+  readonly #isSuspect = ({ from }: Pick<Accepting, 'from'>): boolean =>
+    this.#reputation.vainTriesOf(from) >= vainTriesMax
 
   /** Those that are free now may be taken by who waits for the next turn. Suspects take one at a time. */
   #lacksLanes(): boolean {
@@ -73,7 +76,7 @@ export class TlsAcceptor {
       this.#waiting.delete(waiting)
       if (waiting.raw.destroyed) continue
       if (this.#begunInTurn++ === 0) setImmediate(this.#onTurn)
-      if (isSuspect) this.#suspectsPause = setTimeout(this.#onPauseOver, suspectsPauseMs).unref()
+      if (isSuspect) this.#pauseSuspects(suspectsPauseMs.perHandshake)
       this.#begin(waiting)
     }
   }
@@ -83,20 +86,28 @@ export class TlsAcceptor {
     this.#next()
   }
 
+  #pauseSuspects(ms: number): void {
+    if (this.#suspectsPause !== undefined) this.#nextPauseMs += ms
+    else if (ms >= 1) this.#suspectsPause = setTimeout(this.#onPauseOver, ms).unref()
+  }
+
   readonly #onPauseOver = (): void => {
+    const ms = this.#nextPauseMs
     this.#suspectsPause = undefined
+    this.#nextPauseMs = 0
+    this.#pauseSuspects(ms)
     this.#next()
   }
 
   /**
    * The newest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second.
-   * Suspects last; of them who has tried least, as one whose certificate has been mended.
+   * Suspects last; their addresses take turns, for one may have had its certificate mended.
    */
   #firstInLine(): Waiting {
     const lanes = new Map<Accepting['from'], number>()
     for (const from of this.#busy.values()) lanes.set(from, (lanes.get(from) ?? 0) + 1)
     const rankOf = (one: Waiting): number =>
-      this.#isSuspect(one) ? this.#reputation.vainTriesOf(one.from) : (lanes.get(one.from) ?? 0)
+      this.#isSuspect(one) ? lanesMax + this.#reputation.lastTryOf(one.from) : (lanes.get(one.from) ?? 0)
     return [...this.#waiting].reduce((first, other) => (rankOf(other) <= rankOf(first) ? other : first))
   }
 
@@ -118,6 +129,7 @@ export class TlsAcceptor {
         this.#busy.delete(done)
         this.#idle.push(done)
         if (socket?.authorized === true) this.#reputation.onWelcome(from)
+        else if (this.#isSuspect({ from })) this.#pauseSuspects((suspectsPauseMs.perKiB * raw.bytesRead) / 1024)
         if (socket !== undefined) onSecure(socket)
         else if (why !== undefined) onFailed(why)
         this.#next()

@@ -481,8 +481,8 @@ test.serial('the last of a crowd does not wait for all before it, who may have g
   t.true(served < 90, `${served} were served by then`)
 })
 
-/** An acceptor whose timers stand still, and which is told where each connection comes from. */
-function standingDoor(t: ExecutionContext) {
+/** An acceptor whose timers stand still, and which is told where each connection comes from, and how much it has sent. */
+function standingDoor(t: ExecutionContext, bytesRead = 0) {
   mock.timers.enable({ apis: ['setTimeout'] })
   t.teardown(() => mock.timers.reset())
   const acceptor = new TlsAcceptor(credentials)
@@ -491,7 +491,7 @@ function standingDoor(t: ExecutionContext) {
     const [near, far] = duplexPair()
     const { promise: over, resolve } = Promise.withResolvers<void>()
     const end = (): void => resolve(void ended.push(from))
-    acceptor.accept(far as net.Socket, { from, onSecure: end, onFailed: end })
+    acceptor.accept(Object.assign(far, { bytesRead }) as net.Socket, { from, onSecure: end, onFailed: end })
     t.teardown(() => [near, far].forEach((each) => each.destroy()))
     return { near, far, over }
   }
@@ -510,26 +510,40 @@ function standingDoor(t: ExecutionContext) {
 const certified = { cert: member.cert, key: member.key }
 
 test.serial(
-  'addresses from which nobody is welcome share 20 handshakes a second, and keep nobody else waiting',
+  'addresses from which nobody is welcome take turns, with pauses, and keep nobody else waiting',
   async (t) => {
     const { knock, knockInVain, ended } = standingDoor(t)
-    await knockInVain('mended', 64)
-    await knockInVain('flood', 65)
+    await knockInVain('flood', 63)
+    await knockInVain('mended', 65)
+    mock.timers.tick(5)
+    await knockInVain('mended', 1)
+    await knockInVain('flood', 1)
     ended.length = 0
     const mended = knock('mended', certified)
     const flood = Array.from({ length: 10 }, () => knock('flood'))
     await knockInVain('other', 5)
     t.deepEqual(new Set(ended), new Set(['other']))
-    mock.timers.tick(50)
-    await mended
+    mock.timers.tick(5)
+    await Promise.race([mended, ...flood])
     await knockInVain('mended', 70)
-    t.false(ended.includes('flood'), 'who has tried less goes first, and once welcome is not suspect again')
-    mock.timers.tick(50)
+    t.false(ended.includes('flood'), 'who was welcome is not suspect again')
+    mock.timers.tick(5)
     await Promise.race(flood)
     await knockInVain('other', 5)
     t.is(ended.filter((from) => from === 'flood').length, 1)
   },
 )
+
+test.serial('the more a suspect has shown, the longer the pause', async (t) => {
+  const { knock, knockInVain, ended } = standingDoor(t, 30 * 1024)
+  await knockInVain('flood', 64)
+  const next = knock('flood')
+  mock.timers.tick(44)
+  await knockInVain('other', 5)
+  t.is(ended.length, 69)
+  mock.timers.tick(1)
+  await next
+})
 
 test.serial('a slow handshake does not give way to suspects who only wait for their pause to end', async (t) => {
   const { accept, knock, knockInVain } = standingDoor(t)
