@@ -401,14 +401,24 @@ export class Membership {
     const states = await this.#inquiry.withHealth(members, await this.#inquiry.states(members))
     const role = roleAtStart(targets, states, identity.id)
     if (role === undefined) return
-    // To ask for less would take the vote again that it may be getting. But a leader that does not look hears of no spare that is back.
-    if (isSpreader(targets, states, identity.id) && (await this.#hearsFromLeader())) return
+    if (isSpreader(targets, states, identity.id)) return this.#standByUnlessSentFor()
     const others = states.filter((each) => each.role !== 'voter' && each.id !== identity.id)
     if (role === 'voter' && states.filter((each) => each.role === 'voter').length === 1) {
       const candidates = secondVoters(others).map(({ id }) => id)
       await this.#assignFirst('voter', candidates, signal)
     }
     await client.assign(identity.id, role, { signal })
+  }
+
+  /** To ask for less would take the vote again that it may be getting. But a leader that does not look hears of no spare that is back. */
+  async #standByUnlessSentFor(): Promise<void> {
+    if ((await this.#hearsFromLeader()) || this.#isStopping()) return
+    // Not for longer: it waits for other changes to end, of which our own promotion may be the last. After any the leader looks.
+    const call = new AbortController()
+    await Promise.all([
+      this.#assign(this.#options.identity.id, 'standby', { signal: call.signal }),
+      this.#hearsFromLeader().then(() => call.abort()),
+    ])
   }
 
   /** Within the time in which a leader that watches has looked. A spare is sent nothing, unless it is being given a role. */
@@ -428,7 +438,6 @@ export class Membership {
       if (signal.aborted) break
       const outcome = await (role === 'voter' ? this.#promote(id, signal) : this.#assign(id, role, { signal }))
       if (outcome !== 'failed') return true
-      if (role === 'voter' && !signal.aborted) this.#probation.onLetDown(performance.now(), id)
     }
     return false
   }
@@ -497,12 +506,27 @@ export class Membership {
       // Who is promoted has answered just now. A role is taken first from one that has not: the others may be the bare majority.
       // And from one alone: what has failed may have happened.
       const candidates = change.role === 'spare' ? [all.find(isAbsent) ?? all[0]!] : all.filter((id) => !isAbsent(id))
-      if (!(await this.#assignFirst(change.role, candidates, signal)))
+      if (!(await this.#makeChange({ role: change.role, candidates }, lenient, signal)))
         return candidates.length > 0 ? Math.min(watchMs, pauseMs) : pauseMs
-      const gone = members.find(({ id, role }) => id === candidates[0] && role === 'voter' && isAbsent(id))
-      if (gone !== undefined) this.#probation.onLetDown(performance.now(), gone.id)
     }
     return rolesAdjustmentMs
+  }
+
+  /** As `assignFirst`, and notes who has let us down. `lenient`: one that has only just left, as in a restart, has not. */
+  async #makeChange(
+    { role, candidates }: RoleChange,
+    lenient: readonly MemberState[],
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const beganMs = performance.now()
+    const isMade = await this.#assignFirst(role, candidates, signal)
+    const nowMs = performance.now()
+    const first = lenient.find(({ id }) => id === candidates[0])
+    if (isMade && first?.role === 'voter' && first.metadata === undefined) this.#probation.onLetDown(nowMs, first.id)
+    // From the end of the last attempt, or they would take turns for ever.
+    if (!isMade && role === 'voter' && !signal.aborted)
+      for (const id of candidates) this.#probation.onLetDown(nowMs, id, nowMs - beganMs)
+    return isMade
   }
 
   /**

@@ -1,5 +1,5 @@
 /**
- * Who has let the leader down more than once, and has not been there for long enough since: such a member gets no vote that the
+ * Who has let the leader down, and has not been there for long enough since: such a member gets no vote that the
  * cluster can do without. Knows times that it is told; what lets a leader down it does not know.
  *
  * One that crashes again and again would hold a vote while it is down, and one that never catches up would keep every other change waiting.
@@ -22,10 +22,11 @@ interface Term {
 export class Probation {
   readonly #terms = new Map<ServerId, Term>()
 
-  /** Once is no reason: every machine is restarted, and every answer may be lost. */
-  onLetDown(nowMs: number, id: ServerId): void {
+  /** Once is no reason: every machine is restarted, and every answer may be lost. Unless other changes have waited for that, `lostMs`. */
+  onLetDown(nowMs: number, id: ServerId, lostMs = 0): void {
     const before = this.#terms.get(id)
-    const lengthMs = before === undefined ? 0 : Math.min(lengthMaxMs, Math.max(lengthMinMs, 2 * before.lengthMs))
+    const grownMs = before === undefined ? 0 : Math.max(lengthMinMs, 2 * before.lengthMs)
+    const lengthMs = Math.min(lengthMaxMs, Math.max(grownMs, lostMs))
     this.#terms.set(id, { letDownAtMs: nowMs, lengthMs, beganMs: nowMs })
   }
 

@@ -345,7 +345,12 @@ function besideOtherDomain(fifth: { readonly isUp?: () => boolean; readonly catc
     isSomebodySilent: () => votes() && !isUp(),
   })
   membership.start(() => undefined)
-  return { asked, votes, stop: () => membership.stop() }
+  /** It declines to answer, and has its successor promoted; the leader is the first to take the surplus vote. */
+  const handOver = (): void => {
+    known = known.map((each) => (each.id === 2n ? { ...each, role: 'voter' } : each))
+    membership.wake()
+  }
+  return { asked, votes, handOver, stop: () => membership.stop() }
 }
 
 test.serial(
@@ -382,9 +387,27 @@ test.serial(
   }),
 )
 
+test.serial(
+  'one that closes in good order, however often, gets it back at once',
+  inVirtualTime(async (t) => {
+    let isUp = true
+    const { votes, handOver, stop } = besideOtherDomain({ isUp: () => isUp })
+    for (let lives = 0; lives < 5; lives++) {
+      await pass(1500)
+      t.true(votes())
+      isUp = false
+      handOver()
+      await pass(3000)
+      t.false(votes())
+      isUp = true
+    }
+    await stop()
+  }),
+)
+
 for (const [isSentFor, expected] of [
   [true, []],
-  [false, ['4 standby']],
+  [false, ['4 standby', 'given up']],
 ] as const)
   test.serial(
     `a spare of another failure domain that starts ${isSentFor ? 'leaves its role to a leader that is giving it one' : 'does not stay without the data where the leader is not looking'}`,
@@ -395,7 +418,12 @@ for (const [isSentFor, expected] of [
         members: () => Promise.resolve(members),
         leader: () => Promise.resolve(members[0]!),
         describe: async ({ address } = {}) => ({ failureDomain: idAt(address) === '4' ? 2n : 1n, weight: 0n }),
-        assign: async (id, role) => void asked.push(`${id} ${role}`),
+        // As if it waited for another change to end.
+        assign: async (id, role, { signal } = {}) => {
+          asked.push(`${id} ${role}`)
+          await once(signal!, 'abort')
+          asked.push('given up')
+        },
       }
       const membership = membershipOf(client, {
         ...withoutFiles,

@@ -22,6 +22,15 @@ test('it doubles from the second time on, up to five minutes', (t) => {
   t.deepEqual(lengthsAfter(timesMs), [0, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300])
 })
 
+test('the first lasts as long as the attempt has kept other changes waiting', (t) => {
+  const probation = new Probation()
+  probation.onLetDown(0, member.id, 50_000)
+  t.deepEqual(
+    [49_999, 50_000].map((nowMs) => probation.mark(nowMs, [member])[0]!.isOnProbation),
+    [true, false],
+  )
+})
+
 test('what is twenty minutes ago is forgotten', (t) => {
   t.deepEqual(lengthsAfter([0, 19 * minuteMs, 39 * minuteMs]), [0, 2, 0])
 })
