@@ -83,6 +83,8 @@ export const framesPerCheckpointPart = checkpointPartFrames / 4
 const trimPartImages = 256
 /** So many freed ones a database keeps for its next transactions while it is written, which may be once a second for years. */
 const freedImagesMax = 8192
+/** So many databases may have a whole WAL whatever their size; more share that. */
+const wholeWalsMax = 8
 /** A database that has lost so many pages does not wait for `checkpointFrames`: after a VACUUM they may never come. */
 const shrunkPagesMin = 1024
 
@@ -206,6 +208,7 @@ export class Engine {
       reclaimer: this.#reclaimer,
       cacheBudget: this.#cacheBudget,
       pageOutFramesMin: this.#pageOutFramesMin,
+      all: this.#databases,
     })
     this.#databases.set(name, database)
     return database
@@ -290,6 +293,7 @@ interface OfEngine {
   readonly reclaimer: Reclaimer
   readonly cacheBudget: CacheBudget
   readonly pageOutFramesMin: number
+  readonly all: { readonly size: number }
 }
 
 export class Database {
@@ -304,6 +308,7 @@ export class Database {
   readonly #reclaimer: Reclaimer
   readonly #cacheBudget: CacheBudget
   readonly #pageOutFramesMin: number
+  readonly #all: OfEngine['all']
   #isFreeing = false
   /** The last checkpoint has left pages that were due for the page file, and the next one follows in the next turn. */
   #isAmidPaging = false
@@ -320,7 +325,7 @@ export class Database {
     name: string,
     native: NativeDatabase,
     readonly isOpenable: boolean,
-    { slab, reclaimer, cacheBudget, pageOutFramesMin, pageFile }: OfEngine,
+    { slab, reclaimer, cacheBudget, pageOutFramesMin, pageFile, all }: OfEngine,
   ) {
     this.name = name
     this.#cacheBudget = cacheBudget
@@ -328,6 +333,7 @@ export class Database {
     this.pageFile = pageFile
     this.#reclaimer = reclaimer
     this.#pageOutFramesMin = pageOutFramesMin
+    this.#all = all
     this.#native = native
   }
 
@@ -508,6 +514,12 @@ export class Database {
     return this.#native.walFrames()
   }
 
+  /** After so many a checkpoint is due: `framesMax`, but for a small one among many, whose WALs would take far more memory than they do. */
+  framesUntilCheckpoint(framesMax: number): number {
+    const share = Math.ceil((framesMax * wholeWalsMax) / this.#all.size)
+    return share >= framesMax ? framesMax : Math.min(framesMax, Math.max(share, this.pages))
+  }
+
   /** Of the committed view, below `checksumLimit`; 0 while it is empty. Undefined: it has none (native/checksum.h). */
   get checksum(): number | undefined {
     return this.#native.checksum()
@@ -569,7 +581,7 @@ export class Database {
   async tidyIfAtRest(checkpointFrames: number): Promise<void> {
     const hasRested = this.#isAtRest
     this.#isAtRest = true
-    let isDue = hasRested && (this.walFrames >= checkpointFrames || this.#hasShrunk())
+    let isDue = hasRested && (this.walFrames >= this.framesUntilCheckpoint(checkpointFrames) || this.#hasShrunk())
     for (;;) {
       const rests = hasRested && this.#isAtRest
       // Behind a backlog it is left to the next call: the writers of all databases wait for what is queued.

@@ -63,7 +63,12 @@ export class Checkpointer {
     this.#lane = lane
     this.#limits = limits
     this.#framesEstimate = lane.database.walFrames
-    this.#checkpointAt = limits.checkpointFrames
+    this.#checkpointAt = this.#frames
+  }
+
+  /** Between two checkpoints. */
+  get #frames(): number {
+    return this.#lane.database.framesUntilCheckpoint(this.#limits.checkpointFrames)
   }
 
   onAppended(commandBytes: number): void {
@@ -84,7 +89,7 @@ export class Checkpointer {
     const frames = this.#lane.database.walFrames
     this.#framesEstimate = frames
     // The WAL of a database that has shrunk begins again without us.
-    this.#checkpointAt = Math.min(this.#checkpointAt, frames + this.#limits.checkpointFrames)
+    this.#checkpointAt = Math.min(this.#checkpointAt, frames + this.#frames)
     if (frames < this.#checkpointAt) return true
     const isBehind = frames > this.#checkpointAt + framesPerCheckpointPart
     const progress = this.#lane.database.checkpoint()
@@ -102,12 +107,12 @@ export class Checkpointer {
         return true
       case 'readers':
         if (isBehind && frames < this.#limits.walFramesMax) return this.#waitForPart()
-        this.#checkpointAt = frames + Math.min(this.#limits.checkpointFrames, framesPerCheckpointPart)
+        this.#checkpointAt = frames + Math.min(this.#frames, framesPerCheckpointPart)
         this.onReadersInTheWay()
         return !this.isEndingReaders
       case 'speculative':
         if (frames < this.#limits.checkpointFrames * drainFactor) {
-          this.#checkpointAt = frames + this.#limits.checkpointFrames
+          this.#checkpointAt = frames + this.#frames
           return true
         }
         if (!this.#drainsForCheckpoint) {
@@ -183,7 +188,7 @@ export class Checkpointer {
   #onLogEmpty(): void {
     this.#framesEstimate = 0
     this.#graceFromMs = -Infinity
-    this.#checkpointAt = this.#limits.checkpointFrames
+    this.#checkpointAt = this.#frames
   }
 
   /** Only until what was written is made up for: the whole of a long WAL takes hundreds of turns. */

@@ -104,7 +104,11 @@ export class StateMachine {
     database.isArriving = false
     this.#noticeDeletion(database, false)
     let frames = entry.byteLength / pageBytes
-    for (; database.walFrames >= this.#checkpointFrames; frames -= framesPerCheckpointPart) {
+    for (
+      ;
+      database.walFrames >= database.framesUntilCheckpoint(this.#checkpointFrames);
+      frames -= framesPerCheckpointPart
+    ) {
       const progress = this.#checkpoint(database)
       // Beside readers it only frees what they do not see, and must keep up with what comes.
       const isBehind = progress === 'readers' && (frames > 0 || database.outrunsPageFile)
@@ -201,7 +205,7 @@ export class StateMachine {
       this.#engine.drop(name)
       return
     }
-    if (walFrames >= this.#checkpointFrames) this.#checkpoint(database)
+    if (walFrames >= database.framesUntilCheckpoint(this.#checkpointFrames)) this.#checkpoint(database)
   }
 
   /** Forgets what was captured and not committed. Every connection that saw it must be closed. */

@@ -11,6 +11,7 @@ function atLimit(onInternalError: (error: unknown) => void, busyTimeoutMs = 5000
   const reader = { isReading: true, isStuck: false, askedAtMs: Infinity }
   const database = {
     walFrames: walFramesMax,
+    framesUntilCheckpoint: (frames: number) => frames,
     checkpoint: (): CheckpointProgress => (reader.isReading ? 'readers' : 'done'),
   }
   const endReading = (): void => {

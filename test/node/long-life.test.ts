@@ -8,6 +8,7 @@ import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import type { DiskLogStore } from '../../lib/storage/log-store.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { barrier } from '../raft/support.js'
+import { startNodes } from '../support/nodes.js'
 import { until } from '../support/wire.js'
 
 const dir = '/data'
@@ -60,4 +61,27 @@ test('a large database that is deleted is in the newest snapshot no longer', asy
   await db.close()
   await until(() => count(snapshots) === 2)
   t.true(disk.paths().some((name) => snapshots.test(name) && disk.peek(name)!.byteLength < 1000))
+})
+
+test('many small databases share the memory of a few write-ahead logs, on a follower too', async (t) => {
+  const nodes = await startNodes(t, 2, { limits: { checkpointFrames: 100 } })
+  const addresses = nodes.map(({ address }) => address)
+  /** The most frames that each member had, in 90 writes of one. */
+  const framesOf = async (database: string, bytes: number, writes = 90): Promise<number[]> => {
+    await using db = await connect({ addresses, database })
+    await db.exec(`CREATE TABLE a AS SELECT zeroblob(${bytes}); CREATE TABLE t AS SELECT 0 AS n`)
+    const most = [0, 0]
+    for (let i = 0; i < writes; i++) {
+      await db.exec('UPDATE t SET n = n + 1')
+      for (const [member, address] of addresses.entries()) {
+        const own = (await db.metrics({ address }))!.databases.find(({ name }) => name === database)
+        most[member] = Math.max(most[member]!, own?.walFrames ?? 0)
+      }
+    }
+    return most
+  }
+  const first = await framesOf('first', 0)
+  for (let i = 0; i < 38; i++) await framesOf(`other${i}`, 0, 0)
+  const [small, large] = [await framesOf('small', 0), await framesOf('large', 1_000_000)]
+  t.true(Math.min(...first, ...large) > 80 && Math.max(...small) < 30, JSON.stringify({ first, small, large }))
 })
