@@ -344,7 +344,7 @@ export const nodeOptions = {
     'frames',
     1,
     1_000_000,
-    'WAL frames after which they are moved into the database; at 16 times as many, writers wait one commit for the WAL to begin again. Without a further write that happens within 10 s. Each database keeps so many, of 4 KiB, beside its pages; of more than eight, no more than it has pages, or than its share of eight times as many.',
+    'WAL frames after which they are moved into the database; at 16 times as many, writers wait one commit for the WAL to begin again. Without a further write that happens within 10 s. Each database keeps so many, of 4 KiB, beside its pages; where there are more than eight, a small one only as many as it has pages, or its share of what eight keep if that is more.',
   ),
   walFramesMax: number(
     1_000_000,

@@ -13,32 +13,33 @@ const lengthMaxMs = 300_000
 /** So long after the last time. Longer than any probation and a promotion that fails, or they would not stay long. */
 const forgetAfterMs = 4 * lengthMaxMs
 
-interface Term {
+interface Period {
   readonly letDownAtMs: number
   readonly lengthMs: number
   beganMs: number
 }
 
 export class Probation {
-  readonly #terms = new Map<ServerId, Term>()
+  readonly #periods = new Map<ServerId, Period>()
 
   /** Once is no reason: every machine is restarted, and every answer may be lost. Unless other changes have waited for that, `lostMs`. */
   onLetDown(nowMs: number, id: ServerId, lostMs = 0): void {
-    const before = this.#terms.get(id)
+    const before = this.#periods.get(id)
     const grownMs = before === undefined ? 0 : Math.max(lengthMinMs, 2 * before.lengthMs)
     const lengthMs = Math.min(lengthMaxMs, Math.max(grownMs, lostMs))
-    this.#terms.set(id, { letDownAtMs: nowMs, lengthMs, beganMs: nowMs })
+    this.#periods.set(id, { letDownAtMs: nowMs, lengthMs, beganMs: nowMs })
   }
 
   /** One look. For who does not answer it begins anew. */
   mark(nowMs: number, states: readonly MemberState[]): MemberState[] {
-    for (const [id, { letDownAtMs }] of this.#terms) if (nowMs - letDownAtMs >= forgetAfterMs) this.#terms.delete(id)
+    for (const [id, { letDownAtMs }] of this.#periods)
+      if (nowMs - letDownAtMs >= forgetAfterMs) this.#periods.delete(id)
     return states.map((state) => {
-      const term = this.#terms.get(state.id)
-      if (term === undefined) return state
-      if (state.metadata === undefined) term.beganMs = Infinity
-      else term.beganMs = Math.min(term.beganMs, nowMs)
-      const isOnProbation = state.metadata !== undefined && nowMs - term.beganMs < term.lengthMs
+      const period = this.#periods.get(state.id)
+      if (period === undefined) return state
+      if (state.metadata === undefined) period.beganMs = Infinity
+      else period.beganMs = Math.min(period.beganMs, nowMs)
+      const isOnProbation = state.metadata !== undefined && nowMs - period.beganMs < period.lengthMs
       return { ...state, isOnProbation }
     })
   }

@@ -96,8 +96,9 @@ function bestFirst(members: readonly Online[], domains: ReadonlySet<bigint>): On
 }
 
 /**
- * Last the voters without whom those with room would be no majority. Else full disks first, then who has lost entries, unless a failure domain would go with one, or keep a majority, and need not; then those whose
- * failure domain has the most others of their role, then those outside `leaderDomain`, then the heavier ones. Never the leader.
+ * Last the voters without whom those with room would be no majority. Else full disks first, then who has lost entries, unless a failure
+ * domain would go with one, or keep a majority, and need not; then those whose failure domain has the most others of their role, then those
+ * outside `leaderDomain`, then the heavier ones. Never the leader.
  */
 function worstFirst(members: readonly Online[], leader: ServerId, leaderDomain?: bigint): Online[] {
   const size = (each: Online): number => countIn(members, each.metadata.failureDomain)

@@ -1,6 +1,6 @@
 /**
- * How many TLS handshakes each IP address has begun without one that was welcome, and in which order. Knows addresses and counts; does not know what
- * a handshake is, nor what follows from a count.
+ * How many TLS handshakes each IP address has begun without one that was welcome, and in which order. Knows addresses and counts; does not
+ * know what a handshake is, nor what follows from a count.
  */
 
 /** Addresses of each kind; with one more the oldest is forgotten. Apart, so that strangers cannot push out those who were welcome. */

@@ -104,11 +104,8 @@ export class StateMachine {
     database.isArriving = false
     this.#noticeDeletion(database, false)
     let frames = entry.byteLength / pageBytes
-    for (
-      ;
-      database.walFrames >= database.framesUntilCheckpoint(this.#checkpointFrames);
-      frames -= framesPerCheckpointPart
-    ) {
+    const dueFrames = database.framesUntilCheckpoint(this.#checkpointFrames)
+    for (; database.walFrames >= dueFrames; frames -= framesPerCheckpointPart) {
       const progress = this.#checkpoint(database)
       // Beside readers it only frees what they do not see, and must keep up with what comes.
       const isBehind = progress === 'readers' && (frames > 0 || database.outrunsPageFile)
