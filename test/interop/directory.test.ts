@@ -68,14 +68,16 @@ async function passAround(
 ): Promise<void> {
   const dir = temporaryDirectory(t)
   const [port] = await freePorts(1)
-  const options = { id: 1, address: `127.0.0.1:${port!}`, dir: path.join(dir, '1'), flags }
+  const options = { id: 1, address: `127.0.0.1:${port!}`, dir: path.join(dir, '1') }
   const book = new Book()
   let snapshots = 0
   for (let round = 0; round < rounds; round++) {
     const kind = kinds[round % kinds.length]!
     // Ours puts the statements of a request into one entry, and snapshots count entries.
     const rowsPerRequest = kind === 'C' ? 50 : rowsPerEntry
-    const member = await MemberProcess.start(kind, options)
+    // And the log of a round is soon less than several times the last snapshot.
+    const own = kind === 'C' ? [] : ['--set', `snapshotLogBytesMax=${(8192 * rowsPerRound) / rowsPerEntry}`]
+    const member = await MemberProcess.start(kind, { ...options, flags: [...flags, ...own] })
     t.teardown(() => member.kill())
     const db = new Client({ addresses: [options.address], database: 'app', timeoutMs: 10_000 })
     t.teardown(() => db.close({ timeoutMs: 1 }))
