@@ -15,6 +15,7 @@ import { SnapshotGivenUp, type ReceivedSnapshot } from '../storage/snapshot-stor
 import type { DiskHealth } from './disk-health.js'
 import { Headroom } from './headroom.js'
 import type { PageKeeper } from './page-keeper.js'
+import { ReturningRoom } from './returning-room.js'
 import type { StateMachine } from './state-machine.js'
 
 /**
@@ -117,6 +118,8 @@ export class SnapshotKeeper {
     this.#lastIndex = options.newest?.last.index ?? 0
     this.#growth = this.#drawGrowth()
     void this.#headroom.measure() // a leader may send much before any of it is applied
+    const returning = new ReturningRoom(options.directory)
+    options.directory.room.addPreparer(async () => !(await returning.isComing(this.#owedBytes)))
   }
 
   #drawGrowth(): number {
@@ -303,18 +306,22 @@ export class SnapshotKeeper {
     return !disk.takePause.isOver(clock()) && !this.#headroom.isWorthSnapshot(this.#bytesSince - this.#bytesAtNoRoom)
   }
 
+  /** What a snapshot needs that has found no room, if one has. Segments and the reserve come first. */
+  get #owedBytes(): number {
+    if (!this.#isOwed || this.#bytesAtNoRoom === Infinity) return 0
+    return this.#headroom.neededBytes(this.#contentBytes) + this.#options.limits.diskReserveBytes
+  }
+
   #postpone(error: Error): void {
-    const { disk, directory, limits, clock, onWarning } = this.#options
+    const { disk, directory, clock, onWarning } = this.#options
     const fate = isFull(error) ? 'found no room' : 'was given up'
     const pauseMs = disk.takePause.begin(clock())
     this.#bytesAtNoRoom = isFull(error) ? this.#bytesSince : Infinity
     if (isFull(error)) void this.#headroom.endWhenFree(disk.takePause, this.#contentBytes)
-    // Segments and the reserve come first.
-    const neededMiB = Math.ceil((this.#headroom.neededBytes(this.#contentBytes) + limits.diskReserveBytes) / 2 ** 20)
     onWarning(
       `a snapshot of ${this.#contentBytes} bytes ${fate} in ${directory.dir}, so the log is not cut: ` +
         `${error.message}; the next attempt comes within ${pauseMs} ms` +
-        (isFull(error) ? `. Free ${neededMiB} MiB at once: less may go to the log` : ''),
+        (isFull(error) ? `. Free ${Math.ceil(this.#owedBytes / 2 ** 20)} MiB at once: less may go to the log` : ''),
     )
   }
 

@@ -434,6 +434,50 @@ test.serial('what the warning asks for is enough for a disk that the log has fil
   })
 })
 
+/** The log has filled it, and a snapshot of 1 MiB has found no room. */
+async function filledByLog(cluster: VirtualCluster, size: number) {
+  const setting = await started(cluster, size, 60)
+  await setting.write(60)
+  for (const { platters } of setting.disks) platters.capacityBytes = platters.usedBytes + 500 * KiB
+  await setting.load(20)
+  const free = (bytes: number): void => {
+    for (const { platters } of setting.disks) platters.capacityBytes += bytes
+  }
+  return { ...setting, free }
+}
+
+for (const size of [1, 3])
+  test.serial(
+    `room that comes back to ${size} more slowly than writers would use it is kept for a snapshot`,
+    async (t) => {
+      const cluster = new VirtualCluster()
+      await cluster.run(async () => {
+        const { load, free } = await filledByLog(cluster, size)
+        t.is(await load(1), 5)
+        for (let step = 0; step < 40; step++) {
+          free(100 * KiB)
+          await load(2)
+        }
+        t.is(await load(60), 0)
+      })
+    },
+  )
+
+test.serial('when no more comes but a trickle, writers get what there is, though no snapshot fits', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { nodes, write, free } = await filledByLog(cluster, 1)
+    free(400 * KiB)
+    for (let second = 0; second < 6; second++) {
+      free(KiB)
+      await cluster.world.run(1000)
+    }
+    t.is(nodes[0]!.status.disk, 'good')
+    await write(5)
+    t.is(nodes[0]!.metrics().snapshotsTaken, 0)
+  })
+})
+
 test.serial('room that comes under a quota, of which nothing tells, goes to the next snapshot as well', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
