@@ -48,6 +48,9 @@ export function raftOptionsOf(limits: NodeLimits): Omit<RaftOptions, 'id' | 'ran
     // Finite all the same: a follower bounds by it what waits for its disk. `propose` stays below.
     pipelineBytesMax: uncommittedBytesMaxOf(limits) + besideBytesMax,
     logCacheBytesMax: limits.logCacheBytesMax,
+    // Less than a pipeline, which has room for the largest transaction: a replay always reaches it. Not nothing: a disk that reads no
+    // faster than the leader writes would never come to the end.
+    replayCacheBytesMax: uncommittedBytesMaxOf(limits) / 8,
     committedBytesMax: limits.committedBytesMax,
     restTicksMax: ticks(restMsMax),
     lagTicksMax: ticks(Math.max(lagMsMax, limits.heartbeatMs)),

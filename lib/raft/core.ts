@@ -48,6 +48,8 @@ export interface RaftOptions {
   readonly pipelineBytesMax: number
   /** Command bytes kept in memory for others that lag; beyond, the oldest that are applied and persisted lose their data. */
   readonly logCacheBytesMax: number
+  /** Beyond that a follower keeps `pipelineBytesMax` for its state machine; so many instead while that reads the log back. Default: as many. */
+  readonly replayCacheBytesMax?: number
   /** Bytes of entries per Ready.committed; one larger entry goes alone. */
   readonly committedBytesMax: number
   /** Silence on votes after start; as long as `voteSilenceTicks` by default, 0: none. */

@@ -611,9 +611,8 @@ function evict(core: Core): void {
   core.log.evict(Math.min(core.lastApplied, core.lastPersisted), neededFrom)
   // A follower's acknowledgements do not wait for its state machine, which may be replaying a long log: nothing holds the leader back.
   if (core.state === 'leader') return
-  // In a replay less, for then it is always reached, and a pipeline has room for the largest transaction. Not nothing: a disk that reads
-  // no faster than the leader writes would never come to the end.
-  const extraBytes = core.options.pipelineBytesMax / (isReplaying(core) ? 8 : 1)
+  const { pipelineBytesMax, replayCacheBytesMax = pipelineBytesMax } = core.options
+  const extraBytes = isReplaying(core) ? replayCacheBytesMax : pipelineBytesMax
   core.log.evict(Math.min(core.commitIndex, core.lastPersisted), 0, extraBytes)
 }
 

@@ -373,7 +373,7 @@ test('entries that outrun the disk are dropped at a bound, and taken again when 
 })
 
 test('entries that outrun the state machine leave memory at a bound, and are handed out to be read back', (t) => {
-  const raft = server({ term: 2, pipelineBytesMax: 480, logCacheBytesMax: 100 })
+  const raft = server({ term: 2, pipelineBytesMax: 480, logCacheBytesMax: 100, replayCacheBytesMax: 60 })
   const cached: number[] = []
   for (let index = 2; index <= 100; index++) {
     const message = append(2, [index - 1, index === 2 ? 1 : 2], [command(index, 2, bytes(80))])

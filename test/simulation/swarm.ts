@@ -94,6 +94,7 @@ export function drawSwarm(random: Random): Swarm {
       inflightAppendsMax: isTiny ? random.between(1, 3) : random.between(2, 64),
       pipelineEntriesMax: isTiny ? random.between(1, 20) : 200,
       pipelineBytesMax: isTiny ? random.pick([64, 256, 1024]) : 65536,
+      replayCacheBytesMax: isTiny ? 8 : 8192,
       logCacheBytesMax: random.pick([0, 8, 64, 256, 65536]),
       committedBytesMax: random.pick([8, 64, 1024]),
       ...windowRaftOptions(),
