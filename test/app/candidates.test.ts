@@ -5,6 +5,7 @@ import { askingNode, Membership } from '../../lib/app/membership.js'
 import { Client } from '../../lib/client/client.js'
 import type { Node } from '../../lib/node/node.js'
 import type { SlowDisk } from '../../lib/simulator/slow-disk.js'
+import { withoutFiles } from '../support/without-files.js'
 
 type Trouble = (cluster: VirtualCluster, disk: SlowDisk) => void
 
@@ -51,11 +52,9 @@ function tell({ trouble, gone, before, leaderDomain, isOver }: Story): Promise<S
       if (id === 4n && role === 'voter') trouble(cluster, disks[3]!)
       return assign(id, role, { ...options, timeoutMs: limits.catchUpRoundTimeoutMs })
     }
-    const nothing = async (): Promise<void> => undefined
     const membership = new Membership({
       identity: { id: 1n, address: addressOf(1) },
-      dir: '/data',
-      files: { isJoining: async () => false, markJoining: nothing, unmarkJoining: nothing, writeMembers: nothing },
+      ...withoutFiles,
       client,
       targets: { voters: 3, standbys: 0, ...(leaderDomain !== undefined && { leaderDomain }) },
       rolesAdjustmentMs: 1000,

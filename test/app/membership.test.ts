@@ -13,6 +13,7 @@ import type { Role, Server, ServerId } from '../../lib/raft/types.js'
 import { NodeDisk } from '../../lib/storage/disk.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { inVirtualTime, pass } from '../support/virtual-time.js'
+import { withoutFiles } from '../support/without-files.js'
 import { freeAddresses, openApp, until } from './support.js'
 
 const members = (['voter', 'voter', 'voter', 'spare', 'spare'] as const).map((role, i) => ({
@@ -312,14 +313,11 @@ test('the third member has the stand-by promoted before itself: if it dies meanw
   t.deepEqual(await adjust(t, 2, { members: three }, third), ['2 voter', '3 voter'])
 })
 
-const nothing = async (): Promise<void> => undefined
-const withoutFiles = {
-  dir: '/nowhere',
-  files: { isJoining: async () => false, markJoining: nothing, unmarkJoining: nothing, writeMembers: nothing },
-}
-
 /** In virtual time. The voters are of two failure domains, and only the spare 5 of a third. */
-function besideOtherDomain(fifth: { readonly isUp?: () => boolean; readonly catchesUp?: () => boolean }, standbys = 0) {
+function besideOtherDomain(
+  fifth: { readonly isUp?: () => boolean; readonly catchesUp?: () => boolean | Promise<boolean> },
+  standbys = 0,
+) {
   const { isUp = () => true, catchesUp = () => true } = fifth
   let known: Server[] = members
   const votes = (): boolean => known[4]!.role === 'voter'
@@ -333,7 +331,7 @@ function besideOtherDomain(fifth: { readonly isUp?: () => boolean; readonly catc
     },
     assign: async (id, role) => {
       asked.push(`${id} ${role}`)
-      if (id === 5n && !catchesUp()) throw new DqliteError('TIMEOUT', 'it does not catch up')
+      if (id === 5n && !(await catchesUp())) throw new DqliteError('TIMEOUT', 'it does not catch up')
       known = known.map((each) => (each.id === id ? { ...each, role } : each))
     },
   }
@@ -363,6 +361,18 @@ test.serial(
     catchesUp = true
     await pass(20_000)
     t.true(votes())
+    await stop()
+  }),
+)
+
+test.serial(
+  'a promotion that has failed after a long time is not tried again for as long',
+  inVirtualTime(async (t) => {
+    const { asked, stop } = besideOtherDomain({ catchesUp: () => pass(15_000).then(() => false) })
+    await pass(29_000)
+    t.deepEqual(asked, ['5 voter'])
+    await pass(10_000)
+    t.deepEqual(asked, ['5 voter', '5 voter'])
     await stop()
   }),
 )

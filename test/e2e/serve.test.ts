@@ -136,6 +136,14 @@ test('without TLS it does not load OpenSSL', async (t) => {
   )
 })
 
+test('in a small container it lets little garbage wait', async (t) => {
+  const first = `import v8 from 'node:v8'
+    const { setFlagsFromString } = v8
+    v8.setFlagsFromString = (flag) => (console.error(flag), setFlagsFromString(flag))
+    process.constrainedMemory = () => 2 ** 29`
+  t.regex((await liveAfter(t, first)).stderr, /^--heap-growing-percent=150$/m)
+})
+
 test('clusters have different ids, also where Math.random gives the same', async (t) => {
   const lives = await Promise.all([1, 2].map(() => liveAfter(t, 'Math.random = () => 0.5')))
   const marks = lives.flatMap(({ dir }) => readdirSync(dir).filter((name) => name.includes('cluster')))
