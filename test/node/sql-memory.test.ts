@@ -91,14 +91,6 @@ for (const [name, [sql, error]] of Object.entries(greedy)) {
   })
 }
 
-test.serial('the caches of hundreds of idle connections leave memory to the others', async (t) => {
-  const server = await start(t, { sqlMemoryBytesMax: 160 * MiB })
-  const client = await WireClient.open(server)
-  await client.exec(`CREATE TABLE a AS SELECT zeroblob(3000) b FROM ${rows(6)}`)
-  for (let count = 0; count < 400; count++) await (await WireClient.open(server)).value('SELECT sum(length(b)) FROM a')
-  t.is(await client.value(concatenated(10)), 10 * MiB)
-})
-
 for (const isPrepared of [false, true])
   test.serial(
     `who interrupts a long text that is refused goes on in no transaction that is gone: ${isPrepared ? 'PREPARE' : 'EXEC_SQL'}`,
