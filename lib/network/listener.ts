@@ -222,6 +222,9 @@ export class Listener {
   }
 }
 
+/** Of an arrival from an address that has shown a good certificate: many addresses that flood each keep fewer waiting than its pool. */
+const welcomeWeight = 1 / 32
+
 type Stage = 'stranger' | 'client' | 'peer'
 
 /** What all arrivals share. */
@@ -280,10 +283,13 @@ class Census {
   #makeRoom(): boolean {
     const strangers = this.arriving.values().filter(({ isStranger }) => isStranger)
     const byAddress = Map.groupBy(strangers, ({ from }) => from)
-    let most: Arrival[] = []
-    for (const those of byAddress.values()) if (those.length > most.length) most = those
-    most[0]?.giveUpPlace()
-    return most.length > 0
+    let [most, oldest]: [number, Arrival | undefined] = [0, undefined]
+    for (const those of byAddress.values()) {
+      const weight = those.length * those[0]!.weight
+      if (weight > most) [most, oldest] = [weight, those[0]]
+    }
+    oldest?.giveUpPlace()
+    return oldest !== undefined
   }
 }
 
@@ -317,6 +323,11 @@ class Arrival {
     socket.on('readable', door.acceptor === undefined ? this.#onReadable : this.#onFirstByte)
     this.#limitTime(door.options.handshakeTimeoutMs ?? handshakeTimeoutMsDefault)
     if (!this.#become('stranger')) this.destroy()
+  }
+
+  /** When room is made. */
+  get weight(): number {
+    return this.#door.acceptor?.hasWelcomed(this.from) === true ? welcomeWeight : 1
   }
 
   get isStranger(): boolean {

@@ -12,7 +12,12 @@ export class Reputation {
   readonly #tries = new Map<string, { readonly count: number; readonly last: number }>()
   #allTries = 0
 
-  /** 0 once anybody from there has been welcome: behind a proxy all have one address. */
+  /** Anybody from there has been: behind a proxy all have one address. */
+  isWelcome(from: string | undefined): boolean {
+    return from !== undefined && this.#welcome.has(from)
+  }
+
+  /** 0 once it is welcome. */
   vainTriesOf(from: string | undefined): number {
     return from === undefined ? 0 : (this.#tries.get(from)?.count ?? 0)
   }

@@ -21,6 +21,12 @@ const patienceMs = 1000
 const vainTriesMax = lanesMax
 /** All suspects pause for about five times what each one's handshake costs the loop: a signature, and to read what it shows. */
 const suspectsPauseMs = { perHandshake: 5, perKiB: 1.5 }
+/** More is padding or framing, which costs next to nothing: certificates and greeting have limits (tls-limits.ts). */
+const shownBytesMax = 48 * 1024
+/** A suspect whose certificate has been mended waits, too. Long enough for all lanes that end at once. */
+const suspectsPauseMsMax = 2000
+/** An address that has been welcome comes before all others until it has so many lanes. */
+const welcomeLanesMax = lanesMax / 2
 
 export interface Accepting {
   /** The IP address it comes from. */
@@ -59,6 +65,11 @@ export class TlsAcceptor {
     this.#next()
   }
 
+  /** Somebody from there has shown a good certificate. */
+  hasWelcomed(from: Accepting['from']): boolean {
+    return this.#reputation.isWelcome(from)
+  }
+
   readonly #isSuspect = ({ from }: Pick<Accepting, 'from'>): boolean =>
     this.#reputation.vainTriesOf(from) >= vainTriesMax
 
@@ -87,7 +98,7 @@ export class TlsAcceptor {
   }
 
   #pauseSuspects(ms: number): void {
-    if (this.#suspectsPause !== undefined) this.#nextPauseMs += ms
+    if (this.#suspectsPause !== undefined) this.#nextPauseMs = Math.min(suspectsPauseMsMax, this.#nextPauseMs + ms)
     else if (ms >= 1) this.#suspectsPause = setTimeout(this.#onPauseOver, ms).unref()
   }
 
@@ -100,14 +111,18 @@ export class TlsAcceptor {
   }
 
   /**
-   * The newest from the address with the fewest lanes: in mere order, each 64 that stall would cost all behind them a second.
+   * The newest from a welcome address with the fewest lanes, or from another with the fewest vain tries: in mere order, each 64 that
+   * stall would cost all behind them a second.
    * Suspects last; their addresses take turns, for one may have had its certificate mended.
    */
   #firstInLine(): Waiting {
     const lanes = new Map<Accepting['from'], number>()
     for (const from of this.#busy.values()) lanes.set(from, (lanes.get(from) ?? 0) + 1)
-    const rankOf = (one: Waiting): number =>
-      this.#isSuspect(one) ? lanesMax + this.#reputation.lastTryOf(one.from) : (lanes.get(one.from) ?? 0)
+    const rankOf = ({ from }: Waiting): number => {
+      if (this.hasWelcomed(from)) return (lanes.get(from) ?? 0) - welcomeLanesMax
+      if (this.#isSuspect({ from })) return vainTriesMax + this.#reputation.lastTryOf(from)
+      return this.#reputation.vainTriesOf(from)
+    }
     return [...this.#waiting].reduce((first, other) => (rankOf(other) <= rankOf(first) ? other : first))
   }
 
@@ -129,7 +144,8 @@ export class TlsAcceptor {
         this.#busy.delete(done)
         this.#idle.push(done)
         if (socket?.authorized === true) this.#reputation.onWelcome(from)
-        else if (this.#isSuspect({ from })) this.#pauseSuspects((suspectsPauseMs.perKiB * raw.bytesRead) / 1024)
+        else if (this.#isSuspect({ from }))
+          this.#pauseSuspects((suspectsPauseMs.perKiB * Math.min(raw.bytesRead, shownBytesMax)) / 1024)
         if (socket !== undefined) onSecure(socket)
         else if (why !== undefined) onFailed(why)
         this.#next()

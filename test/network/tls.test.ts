@@ -3,7 +3,7 @@ import test, { type ExecutionContext } from 'ava'
 import { ECDH, generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
 import net from 'node:net'
-import { duplexPair, PassThrough } from 'node:stream'
+import { type Duplex, duplexPair, PassThrough } from 'node:stream'
 import { mock } from 'node:test'
 import tls from 'node:tls'
 import { Exchange } from '../../lib/client/exchange.js'
@@ -543,6 +543,68 @@ test.serial('the more a suspect has shown, the longer the pause', async (t) => {
   t.is(ended.length, 69)
   mock.timers.tick(1)
   await next
+})
+
+test.serial('but padding does not lock all suspects out', async (t) => {
+  const { knock, knockInVain } = standingDoor(t, 40 * 1024 * 1024)
+  await knockInVain('flood', 64)
+  const mended = knock('flood', certified)
+  mock.timers.tick(72)
+  await t.notThrowsAsync(mended)
+})
+
+test.serial('nor do many handshakes that end at once', async (t) => {
+  const { accept, knock } = standingDoor(t, 40 * 1024)
+  const stalled = Array.from({ length: 64 }, () => accept('flood'))
+  for (let turn = 0; turn < 16; turn++) await new Promise(setImmediate)
+  for (const { near } of stalled) near.write('no greeting of TLS')
+  await Promise.all(stalled.map(({ over }) => over))
+  const mended = knock('flood', certified)
+  for (const ms of [60, 2000]) mock.timers.tick(ms)
+  await t.notThrowsAsync(mended)
+})
+
+for (const [who, from] of [
+  ['has been welcome', 'known'],
+  ['has not yet tried in vain', 'new'],
+] as const)
+  test.serial(`an address that ${who} does not wait behind those that come later`, async (t) => {
+    const { accept, knock, knockInVain, ended } = standingDoor(t)
+    await knock('known', certified)
+    const others = Array.from({ length: 20 }, (_, i) => `other ${i}`)
+    if (from === 'new') for (const other of others) await knockInVain(other, 1)
+    const stalled: Duplex[] = []
+    while (stalled.length < 64) {
+      stalled.push(accept(`stalled ${stalled.length}`).far)
+      await new Promise(setImmediate)
+    }
+    ended.length = 0
+    const all = [knock(from, certified), ...others.map((other) => knock(other))]
+    stalled[0]!.destroy()
+    await Promise.all(all)
+    t.is(ended[0], from)
+  })
+
+test.serial('where all places are taken, the pool of a welcome address is not taken for the flood', async (t) => {
+  const { listener } = await listen(t, { arrivalsMax: 20, handshakeTimeoutMs: 600_000 })
+  const first = await secure(listener.address, { timeoutMs: 60_000 })
+  first.write(hello)
+  await once(first, 'data')
+  first.destroy()
+  const port = Number(listener.address.split(':')[1])
+  const silent = async (localAddress: string): Promise<net.Socket> => {
+    const socket = net.connect({ host: '127.0.0.1', port, localAddress })
+    t.teardown(() => socket.destroy())
+    await once(socket, 'connect')
+    return socket.on('error', () => undefined).resume()
+  }
+  const all: net.Socket[] = []
+  for (let i = 0; i < 21; i++) all.push(await silent(i < 10 ? '127.0.0.1' : `127.0.1.${i}`))
+  await until(() => all.some((socket) => socket.destroyed), 'one to give up its place')
+  t.is(
+    all.findIndex((socket) => socket.destroyed),
+    10,
+  )
 })
 
 test.serial('a slow handshake does not give way to suspects who only wait for their pause to end', async (t) => {
