@@ -302,12 +302,15 @@ export function tellCommit(core: Core): void {
   }
 }
 
-/** Every other server that gets entries has them up to here. */
+/** Every other server that gets entries has them up to here, but for those that are long gone: they will need the disk anyway. */
 export function heldByAll(core: Core): Index {
   const leadership = leadershipOf(core)
   let held = Infinity
-  for (const server of core.configuration.servers)
-    if (getsEntries(core, leadership, server)) held = Math.min(held, leadership.others.get(server.id)!.matchIndex)
+  for (const server of core.configuration.servers) {
+    if (!getsEntries(core, leadership, server)) continue
+    const { isHeard, mayBeGone, matchIndex } = leadership.others.get(server.id)!
+    if (isHeard || !mayBeGone) held = Math.min(held, matchIndex)
+  }
   return held
 }
 

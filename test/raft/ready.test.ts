@@ -17,6 +17,7 @@ import {
   settle,
   snapshotOf,
   take,
+  tick,
   three,
 } from './support.js'
 
@@ -177,6 +178,27 @@ test('a leader keeps the data of a command until every server that gets entries 
   receive(raft, 3n, appended(2, 3))
   raft.step({ type: 'applied', index: 4 })
   t.is(raft.cachedBytes, 40)
+})
+
+test('not for one that is unreachable and has long been silent', (t) => {
+  const raft = leader()
+  const cachedAfterCommit = (index: number): number => {
+    propose(raft, bytes(40))
+    take(raft)
+    persist(raft, index, 2)
+    receive(raft, 2n, appended(2, index))
+    take(raft)
+    raft.step({ type: 'applied', index })
+    return raft.cachedBytes
+  }
+  receive(raft, 3n, appended(2, 2))
+  raft.step({ type: 'unreachable', to: 3n })
+  t.is(cachedAfterCommit(3), 40)
+  for (let ticks = 0; ticks < 100; ticks++) {
+    tick(raft)
+    receive(raft, 2n, appended(2, 3))
+  }
+  t.is(cachedAfterCommit(4), 0)
 })
 
 test('a follower keeps the data of a command until it is applied', (t) => {
