@@ -353,6 +353,13 @@ export const nodeOptions = {
     16_000_000,
     'WAL frames of a database, at least checkpointFrames; beyond, the queries that keep it from beginning again have up to half a second, and then end with SQLITE_INTERRUPT.',
   ),
+  oldPagesBytesMax: number(
+    256 * MiB,
+    'bytes',
+    0,
+    64 * GiB,
+    'Replaced pages that the readers of a database keep, beyond what the oldest of them sees and the size of the database once more; beyond, they end as at walFramesMax.',
+  ),
 } as const satisfies Record<string, NumberOption>
 
 /** The limits of a node: docs/options.md, "A node". */

@@ -352,6 +352,7 @@ napi_value DatabaseFreeUnused(const Call& call) {
 }
 // trim(imagesMax, imagesKept) → there were more
 napi_value DatabaseTrim(const Call& call) { return call.FromBool(DatabaseOf(call)->Trim(call.Size(0), call.Size(1))); }
+napi_value DatabasePagesBetween(const Call& call) { return call.FromNumber(DatabaseOf(call)->PagesBetween()); }
 napi_value DatabaseLivePages(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->LivePages()));
 }
@@ -629,10 +630,15 @@ napi_value ConnectionRowsBytes(const Call& call) {
   return call.FromNumber(static_cast<double>(ConnectionOf(call)->rows().size()));
 }
 
-// Memory that a batch may keep for the next one. A larger message is given away with its memory.
-constexpr size_t kRowsKeptBytes = 1 << 20;
-// While memory is short: it fits into what a connection may always have, which may be idle from now on.
-constexpr size_t kFewRowsKeptBytes = 64 << 10;
+// A larger message is given away with its memory.
+constexpr size_t kRowsCopiedBytes = 1 << 20;
+
+// Little memory stays for the next message: the connection may be idle from now on, or its client never read.
+void MoveRows(tuple::Buffer& rows, uint8_t* target) {
+  std::memcpy(target, rows.data(), rows.size());
+  rows.Clear();
+  rows.Shrink(8 << 10);
+}
 
 // disownRows(): the message that was given last does not count any more. It is freed only when V8 collects it.
 napi_value ConnectionDisownRows(const Call& call) {
@@ -643,7 +649,7 @@ napi_value ConnectionDisownRows(const Call& call) {
 // giveRows(): the message, if it is a large one; else undefined
 napi_value ConnectionGiveRows(const Call& call) {
   tuple::Buffer& rows = ConnectionOf(call)->rows();
-  if (rows.size() <= kRowsKeptBytes) return call.Undefined();
+  if (rows.size() <= kRowsCopiedBytes) return call.Undefined();
   auto given = std::make_shared<tuple::Buffer>(std::move(rows));
   call.Self<ConnectionObject>()->given_rows = given;
   uint8_t* data = given->data();
@@ -657,9 +663,7 @@ napi_value ConnectionTakeRows(const Call& call) {
   const Bytes target = call.GetBytes(0);
   const size_t offset = call.Size(1);
   assert(offset <= target.size && rows.size() <= target.size - offset);
-  std::memcpy(target.data + offset, rows.data(), rows.size());
-  rows.Clear();
-  rows.Shrink(ConnectionOf(call)->IsMemoryShort() ? kFewRowsKeptBytes : kRowsKeptBytes);
+  MoveRows(rows, target.data + offset);
   return call.Undefined();
 }
 
@@ -719,8 +723,7 @@ napi_value StatementRows(const Call& call) {
   const size_t bytes = outcome == Outcome::kDone || outcome == Outcome::kPart ? rows.size() : 0;
   const Bytes target = call.GetBytes(0);
   const size_t offset = call.Size(1);
-  if (bytes > 0 && offset <= target.size && bytes <= target.size - offset)
-    std::memcpy(target.data + offset, rows.data(), bytes);
+  if (bytes > 0 && offset <= target.size && bytes <= target.size - offset) MoveRows(rows, target.data + offset);
   return call.FromNumber(static_cast<double>(bytes) * 16 + Encode(*statement, outcome));
 }
 
@@ -816,6 +819,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("checkpoint", Export<DatabaseCheckpoint>),
           Method("freeUnused", Export<DatabaseFreeUnused>),
           Method("trim", Export<DatabaseTrim>),
+          Method("pagesBetween", Export<DatabasePagesBetween>),
           Method("livePages", Export<DatabaseLivePages>),
           Method("pagesOnDisk", Export<DatabasePagesOnDisk>),
           Method("framesToPageOut", Export<DatabaseFramesToPageOut>),

@@ -167,7 +167,9 @@ namespace {
       [](void*) {},
       nullptr,
   };
-  const int rc = sqlite3_config(SQLITE_CONFIG_MALLOC, &methods);
+  int rc = sqlite3_config(SQLITE_CONFIG_MALLOC, &methods);
+  // Or each cache begins with a block of twenty pages, which it keeps while it has any: half of what an idle connection takes.
+  if (rc == SQLITE_OK) rc = sqlite3_config(SQLITE_CONFIG_PAGECACHE, nullptr, 0, 0);
   assert(rc == SQLITE_OK);
   return rc == SQLITE_OK;
 }();

@@ -210,6 +210,11 @@ uint64_t Database::LivePages() const {
   return store_->Pages();
 }
 
+uint32_t Database::PagesBetween() const {
+  const WorkerGuard guard(mutex_);
+  return sweep_.between;
+}
+
 uint64_t Database::PagesOnDisk() const {
   const WorkerGuard guard(mutex_);
   return store_->PagesOnDisk();

@@ -90,6 +90,7 @@ void Database::Backfill(uint32_t max_frame) {
   for (; backfilled_ < max_frame; backfilled_++) {
     const Frame& frame = frames_[backfilled_];
     if (frame.page == kNoPage) continue;  // FreeUnseen was here: a later frame has the page
+    if (sweep_.between > 0) sweep_.between--;  // the oldest views have gone; the next sweep may be far off
     const uint32_t number = GetBigEndian32(frame.header);
     const PageRef before = main_.Set(number, frame.page);
     if (!KeepForImages(number, before, backfilled_ + 1) && before != kNoPage) store_->Free(before);
@@ -101,7 +102,7 @@ void Database::Backfill(uint32_t max_frame) {
 // beginning, a part at a time, and begins again when the log has grown by as much as it has kept. Leaves out what it has
 // freed before: else each time would take longer, and leave more garbage behind it.
 void Database::FreeUnseen(uint32_t frames_max) {
-  auto& [left, kept, newer, pages, last_frame, again_at] = sweep_;
+  auto& [left, kept, newer, pages, last_frame, again_at, between] = sweep_;
   if (left.empty()) {
     if (spec_.max_frame < again_at) return;
     left.assign(kept.rbegin(), kept.rend());
@@ -131,6 +132,7 @@ void Database::FreeUnseen(uint32_t frames_max) {
   }
   if (!left.empty() && left.back() > backfilled_) return;
   left.clear();
+  between = static_cast<uint32_t>(kept.size()) - pages;
   again_at = spec_.max_frame + std::max<uint32_t>(wal::kRegionFrames, std::exchange(pages, 0));
   newer = {};
 }

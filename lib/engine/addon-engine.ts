@@ -133,6 +133,7 @@ export interface NativeDatabase {
   checksum(): number | undefined
   isDeleted(): boolean
   livePages(): number
+  pagesBetween(): number
   pagesOnDisk(): number
   framesToPageOut(): number
   /** One of `nativeProgress`. */

@@ -104,9 +104,15 @@ export class RowsBuffer {
   }
 }
 
+interface ConnectionEvents {
+  /** A message that did not fit the buffer at hand, or that a worker has made. */
+  readonly onRows: (bytes: number) => void
+  readonly onClosed: () => void
+}
+
 export class Connection {
   readonly #native: NativeConnection
-  readonly #onClosed: () => void
+  readonly #events: ConnectionEvents
   readonly #cache: StatementCache<Statement>
   #running: Promise<unknown> | undefined
   #closing: Promise<void> | undefined
@@ -118,10 +124,10 @@ export class Connection {
   #scope: number = nativeScope.outside
 
   /** Made by `Database.connect`. */
-  constructor(native: NativeConnection, cacheBudget: CacheBudget, onClosed: () => void) {
+  constructor(native: NativeConnection, cacheBudget: CacheBudget, events: ConnectionEvents) {
     this.#cache = new StatementCache(cacheBudget, () => native.isMemoryShort())
     this.#native = native
-    this.#onClosed = onClosed
+    this.#events = events
   }
 
   /** The first statement at or after `offset`. Throws SQLite's error. */
@@ -343,7 +349,7 @@ export class Connection {
     this.disownRows()
     this.#cache.clear()
     this.#native.close()
-    this.#onClosed()
+    this.#events.onClosed()
   }
 
   /** For Statement: the error of the call that has just failed. */
@@ -398,6 +404,7 @@ export class Connection {
     target.reserve(bytes)
     this.#native.takeRows(target.bytes, target.offset)
     target.filled(bytes)
+    this.#events.onRows(bytes)
   }
 
   /** For Statement: nothing may be called on a closed connection, or while a worker has it. */

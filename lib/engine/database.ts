@@ -344,10 +344,13 @@ export class Database {
       const [code, message] = native as readonly [number, string]
       throw errorFromWire(code, message)
     }
-    const connection: Connection = new Connection(native as NativeConnection, this.#cacheBudget, () => {
-      this.#connections.delete(connection)
-      this.#reclaimer.onClosed()
-      if (this.#connections.size === 0) this.#native.endSharing()
+    const connection: Connection = new Connection(native as NativeConnection, this.#cacheBudget, {
+      onRows: (bytes) => this.#reclaimer.moved(bytes),
+      onClosed: () => {
+        this.#connections.delete(connection)
+        this.#reclaimer.onClosed()
+        if (this.#connections.size === 0) this.#native.endSharing()
+      },
     })
     this.#connections.add(connection)
     this.#reclaimer.onOpened()
@@ -549,6 +552,11 @@ export class Database {
   /** Page images: those of the database, and older and newer ones of the WAL. */
   get livePages(): number {
     return this.#native.livePages()
+  }
+
+  /** Those of `livePages` that only views between the oldest and the newest see, as the last checkpoints have found. */
+  get pagesBetween(): number {
+    return this.#native.pagesBetween()
   }
 
   /** Those of `livePages` that are in the page file. */

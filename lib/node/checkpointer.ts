@@ -7,7 +7,10 @@ import type { NodeLimits } from '../options.js'
 import type { Index } from '../raft/types.js'
 import type { Replicator } from './replicator.js'
 
-export type CheckpointLimits = Pick<NodeLimits, 'checkpointFrames' | 'walFramesMax' | 'busyTimeoutMs'>
+export type CheckpointLimits = Pick<
+  NodeLimits,
+  'checkpointFrames' | 'walFramesMax' | 'oldPagesBytesMax' | 'busyTimeoutMs'
+>
 
 interface LaneOfWriters {
   readonly database: Database
@@ -106,7 +109,7 @@ export class Checkpointer {
         this.#checkpointAt = frames
         return true
       case 'readers':
-        if (isBehind && frames < this.#limits.walFramesMax) return this.#waitForPart()
+        if (isBehind && !this.#isAtLimit) return this.#waitForPart()
         this.#checkpointAt = frames + Math.min(this.#frames, framesPerCheckpointPart)
         this.onReadersInTheWay()
         return !this.isEndingReaders
@@ -161,8 +164,11 @@ export class Checkpointer {
     if (progress === 'speculative') this.#checkpointAt = 0
   }
 
+  /** Each reader keeps the versions that it sees. One beside a snapshot or a dump never keeps too many, however large the database. */
   get #isAtLimit(): boolean {
-    return this.#lane.database.walFrames >= this.#limits.walFramesMax
+    const { walFrames, pagesBetween, pages } = this.#lane.database
+    const { walFramesMax, oldPagesBytesMax } = this.#limits
+    return walFrames >= walFramesMax || (pagesBetween - pages) * pageBytes > oldPagesBytesMax
   }
 
   async #giveGrace(): Promise<void> {

@@ -43,7 +43,7 @@ export const failures = {
   ),
   endedReading: failure(
     sqliteInterrupt,
-    'interrupted: the query, or its transaction, held back the write-ahead log, which has reached walFramesMax',
+    'interrupted: the query, or its transaction, held back the write-ahead log, which has reached oldPagesBytesMax or walFramesMax',
   ),
   failedBefore: (why: string) =>
     failure(

@@ -148,19 +148,26 @@ test('writers beyond what may wait are told BUSY, the others are served in order
   )
 })
 
-test('hundreds of idle clients do not each keep the pages that they have read', async (t) => {
-  const node = await startNode(t)
-  const clients = Array.from({ length: 400 }, () => new Client({ addresses: [node.options.address], database: 'app' }))
-  t.teardown(() => Promise.all(clients.map((client) => client.close({ timeoutMs: 1 }))))
-  await clients[0]!.exec(
-    'CREATE TABLE a AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200) SELECT zeroblob(3000) b FROM n',
-  )
-  const before = rssBytes(node.pid)
-  for (const client of clients) await client.query('SELECT sum(length(b)) FROM a')
-  const grown = rssBytes(node.pid) - before
-  t.log(`${Math.round(grown / MiB)} MiB`)
-  t.true(grown < clients.length * pageCacheBytes)
-})
+for (const [what, sql] of [
+  ['the pages that they have read', 'SELECT sum(length(b)) FROM a'],
+  ['the memory of their largest answer', 'SELECT zeroblob(900000)'],
+] as const)
+  test(`hundreds of idle clients do not each keep ${what}`, async (t) => {
+    const node = await startNode(t)
+    const clients = Array.from(
+      { length: 400 },
+      () => new Client({ addresses: [node.options.address], database: 'app' }),
+    )
+    t.teardown(() => Promise.all(clients.map((client) => client.close({ timeoutMs: 1 }))))
+    await clients[0]!.exec(
+      'CREATE TABLE a AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200) SELECT zeroblob(3000) b FROM n',
+    )
+    const before = rssBytes(node.pid)
+    for (const client of clients) await client.query(sql)
+    const grown = rssBytes(node.pid) - before
+    t.log(`${Math.round(grown / MiB)} MiB`)
+    t.true(grown < clients.length * pageCacheBytes)
+  })
 
 test('a database that grows takes the memory of its pages, and hardly more', async (t) => {
   const node = await startNode(t, ['--set', `snapshotLogBytesMin=${1024 * MiB}`])

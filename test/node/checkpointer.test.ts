@@ -11,6 +11,8 @@ function atLimit(onInternalError: (error: unknown) => void, busyTimeoutMs = 5000
   const reader = { isReading: true, isStuck: false, askedAtMs: Infinity }
   const database = {
     walFrames: walFramesMax,
+    pages: 1,
+    pagesBetween: 0,
     framesUntilCheckpoint: (frames: number) => frames,
     checkpoint: (): CheckpointProgress => (reader.isReading ? 'readers' : 'done'),
   }
@@ -29,7 +31,7 @@ function atLimit(onInternalError: (error: unknown) => void, busyTimeoutMs = 5000
       advance: nothing,
       advanceLater: nothing,
     },
-    { checkpointFrames: 100, walFramesMax, busyTimeoutMs },
+    { checkpointFrames: 100, walFramesMax, oldPagesBytesMax: 0, busyTimeoutMs },
   )
   /** That a reader is given before it is asked to end, to the next 10 ms. */
   const graceMs = async ({ isStuck = false } = {}): Promise<number> => {

@@ -66,6 +66,43 @@ test('beside a view that stays open writers go on, and memory is that of the dat
   t.deepEqual(server.internalErrors, [])
 })
 
+/** Each sees another generation of all rows. */
+async function staggeredReaders(t: ExecutionContext, count: number, oldPagesBytesMax: number) {
+  const server = await startServer({ checkpointFrames: 200, oldPagesBytesMax, busyTimeoutMs: 1000 })
+  t.teardown(() => server.close())
+  const writer = await filled(server)
+  const readers: WireClient[] = []
+  let pagesMax = 0
+  while (readers.length < count) {
+    readers.push(await WireClient.open(server))
+    await readers.at(-1)!.exec('BEGIN; SELECT max(generation) FROM a')
+    await write(writer, 1)
+    pagesMax = Math.max(pagesMax, database(server).livePages)
+  }
+  return { server, writer, readers, pagesMax }
+}
+
+test('readers that each keep other pages are ended when these are too many', async (t) => {
+  const { writer, readers, pagesMax } = await staggeredReaders(t, 150, 2000 * 4096)
+  t.true(pagesMax < 2000 + 4096 + 5 * rows, `${pagesMax} pages`)
+  t.regex(await readers[0]!.exec('SELECT 1 FROM a WHERE 0'), ended)
+  t.is(await writer.value('SELECT sum(generation) FROM a'), 150 * rows)
+})
+
+test('those who have ended do not count against those who stay', async (t) => {
+  const { server, writer, readers } = await staggeredReaders(t, 50, 2 ** 30)
+  t.true(database(server).pagesBetween > 40 * rows)
+  for (const reader of readers.slice(0, -1)) await reader.exec('COMMIT')
+  await write(writer, 5)
+  t.true(database(server).pagesBetween < 2 * rows)
+})
+
+test('two readers are never ended for what they keep', async (t) => {
+  const { writer, readers } = await staggeredReaders(t, 2, 0)
+  await write(writer, 150)
+  for (const [i, reader] of readers.entries()) t.is(await reader.value('SELECT sum(generation) FROM a'), i * rows)
+})
+
 test('so it is after transactions of more frames than one part of a checkpoint looks at', async (t) => {
   const server = await startServer()
   t.teardown(() => server.close())
