@@ -17,7 +17,7 @@ export type {
   NodeMetrics,
   StatementMetrics,
 } from './codec/node-metrics.js'
-export type { Extension } from './engine/database.js'
+export type { Extension } from './engine/engine.js'
 export type { AggregateFunction, ScalarFunction, SqlFunctions } from './node/sql-functions.js'
 export {
   inspect,

@@ -16,7 +16,7 @@ import {
   type Request,
 } from '../codec/client-protocol.js'
 import type { BrokenWay, NodeMetrics } from '../codec/node-metrics.js'
-import type { Engine } from '../engine/database.js'
+import type { Engine } from '../engine/engine.js'
 import { DqliteError, errorKinds } from '../errors.js'
 import type { ConfigurationChange, Server, ServerId } from '../raft/types.js'
 import { Batch } from './batch.js'

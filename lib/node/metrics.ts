@@ -3,7 +3,8 @@
  * the parts an addition where they work. What the figures mean is in codec/node-metrics.ts.
  */
 import type { Durations, NodeMetrics } from '../codec/node-metrics.js'
-import { type Engine, pageBytes } from '../engine/database.js'
+import { pageBytes } from '../engine/database.js'
+import type { Engine } from '../engine/engine.js'
 import type { Credentials } from '../network/credentials.js'
 import type { Transport } from '../network/transport.js'
 import { requestBytesMaxOf, type NodeLimits } from '../options.js'

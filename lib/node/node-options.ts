@@ -2,7 +2,7 @@
  * What a node can be told at its start, and which of that is refused. Knows no running node, and writes nothing; the ranges
  * of the limits are in options.ts.
  */
-import type { Engine, Extension } from '../engine/database.js'
+import type { Engine, Extension } from '../engine/engine.js'
 import { DqliteError } from '../errors.js'
 import { checkLogger, type Logger } from '../logger.js'
 import { Credentials } from '../network/credentials.js'

@@ -8,7 +8,7 @@ import path from 'node:path'
 import type { Duplex } from 'node:stream'
 
 import { bootTimeMs } from '../clock.js'
-import { Engine } from '../engine/database.js'
+import { Engine } from '../engine/engine.js'
 import { fixedPath } from '../directories.js'
 import { DqliteError } from '../errors.js'
 import type { NodeMetrics, RaftStatus } from '../codec/node-metrics.js'

@@ -6,7 +6,7 @@ import path from 'node:path'
 import { types } from 'node:util'
 import { aboutUnfit, dateText, isBytes, isDate, isTransferred } from '../codec/tuple.js'
 import type { SqlFunction } from '../engine/addon-engine.js'
-import type { Extension } from '../engine/database.js'
+import type { Extension } from '../engine/engine.js'
 import { DqliteError } from '../errors.js'
 import { refuseUnknown, shown } from '../options.js'
 

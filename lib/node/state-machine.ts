@@ -18,8 +18,8 @@ import {
   type Applied,
   type CheckpointProgress,
   type Database,
-  type Engine,
 } from '../engine/database.js'
+import type { Engine } from '../engine/engine.js'
 import { DqliteError } from '../errors.js'
 import type { Entry, Index } from '../raft/types.js'
 import { isTakenFor, sayMadeByC, sayMadeByOurs } from './name-prefixes.js'

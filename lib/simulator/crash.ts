@@ -3,7 +3,7 @@
  * moment may leave. A directory must open on each of these, with everything that its node has acknowledged by then and
  * nothing that nobody wrote. What opening repairs is recorded too, and enumerated for some of the states.
  */
-import { Engine } from '../engine/database.js'
+import { Engine } from '../engine/engine.js'
 import { messageOf } from '../errors.js'
 import { StateMachine } from '../node/state-machine.js'
 import { openDataDirectory, type OpenedDirectory } from '../storage/open.js'

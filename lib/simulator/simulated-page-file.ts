@@ -4,7 +4,8 @@
  * so much that a few are too many. Does not know what the node makes of that.
  */
 import { tmpdir } from 'node:os'
-import { Engine, pageBytes } from '../engine/database.js'
+import { pageBytes } from '../engine/database.js'
+import { Engine } from '../engine/engine.js'
 import type { PageFile } from '../engine/page-file.js'
 import { DqliteError } from '../errors.js'
 import type { KeptFile } from '../node/page-keeper.js'

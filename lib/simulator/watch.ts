@@ -6,7 +6,7 @@
  */
 import { decodeMetadata, type Metadata, metadataFileName } from '../codec/data-directory.js'
 import { encodeConfiguration } from '../codec/log-entry.js'
-import type { Engine } from '../engine/database.js'
+import type { Engine } from '../engine/engine.js'
 import type { NodeLimits } from '../options.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type { Entry, EntryId, Index, RaftEvent, Ready, Refusal, ServerId, Term } from '../raft/types.js'

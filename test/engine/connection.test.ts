@@ -4,12 +4,12 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import test from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
 import { RowsBuffer } from '../../lib/engine/connection.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { decodeRows, endless, exec, execOnWorker, query, queryOnWorker, replicate } from '../support/engine.js'
 import { until } from '../support/wire.js'
 import type { Connection, Statement, Prepared } from '../../lib/engine/connection.js'
 import type { Database } from '../../lib/engine/database.js'
-import type { EngineOptions } from '../../lib/engine/database.js'
+import type { EngineOptions } from '../../lib/engine/engine.js'
 
 function open(options: EngineOptions = {}): { engine: Engine; database: Database; connection: Connection } {
   // The default budget is for a loop with other work; a busy test machine must not run into it.

@@ -1,7 +1,7 @@
 import { mock } from 'node:test'
 import test from 'ava'
 import { decodeCommand, type FramesCommand } from '../../lib/codec/log-entry.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { DqliteError } from '../../lib/errors.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { exec, execOnWorker, imageOf, query, replicate } from '../support/engine.js'

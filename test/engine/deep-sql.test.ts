@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
 import test from 'ava'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { exec, execOnWorker } from '../support/engine.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 
@@ -19,7 +19,7 @@ const chain = (links: number, column: string): string =>
 const script = `
   const { parentPort, workerData: { texts, base } } = require('node:worker_threads')
   const load = (path) => import(new URL(path, base))
-  Promise.all([load('../../lib/engine/database.js'), load('../support/engine.js')]).then(async ([{ Engine }, { exec }]) => {
+  Promise.all([load('../../lib/engine/engine.js'), load('../support/engine.js')]).then(async ([{ Engine }, { exec }]) => {
     const engine = Engine.create({ statementBudgetMs: 60000 })
     const outcomes = texts.map((text, i) => {
       try {

@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 import { RowsBuffer } from '../../lib/engine/connection.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { decodeRows, imageOf, replicate, type Cell } from '../support/engine.js'
 
 const digest = (bytes: Uint8Array | string): string => createHash('sha1').update(bytes).digest('hex')

@@ -2,7 +2,7 @@
 import test from 'ava'
 import { encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
 import { RowsBuffer, type Statement } from '../../lib/engine/connection.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { decodeRows, exec, query } from '../support/engine.js'
 
 const schema = `CREATE TABLE t (n INTEGER, name TEXT COLLATE NOCASE, kind);

@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readlinkSync } from 'node:fs'
 import test, { type ExecutionContext } from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { exec, query } from '../support/engine.js'
 

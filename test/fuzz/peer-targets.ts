@@ -20,7 +20,7 @@ import {
   PeerMessageStream,
   type PeerStreamOptions,
 } from '../../lib/codec/peer-protocol.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import type { InstallSnapshot, Message } from '../../lib/raft/types.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { exec, imageOf } from '../support/engine.js'

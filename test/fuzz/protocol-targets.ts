@@ -19,7 +19,7 @@ import {
 import { ByteReader, ByteWriter, pad8 } from '../../lib/codec/bytes.js'
 import { MessageStream, messageHeaderBytes, type RawMessage } from '../../lib/codec/message-stream.js'
 import { decodeRows, encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { RowsBuffer, type Connection, type Statement } from '../../lib/engine/connection.js'
 import { accepted, cut, same, split, withHow, type Target } from './target.js'
 

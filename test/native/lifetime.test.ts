@@ -6,7 +6,7 @@ import { Worker } from 'node:worker_threads'
 import test from 'ava'
 
 const run = promisify(execFile)
-const engine = new URL('../../lib/engine/database.js', import.meta.url)
+const engine = new URL('../../lib/engine/engine.js', import.meta.url)
 const support = new URL('../support/engine.js', import.meta.url)
 const imports = `
   import { Engine } from ${JSON.stringify(engine.href)}

@@ -1,7 +1,7 @@
 /** Deferred transactions beside writers (decision 35): handles without sockets, in virtual time. */
 import assert from 'node:assert/strict'
 import test, { type ExecutionContext } from 'ava'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { errorFromWire } from '../../lib/errors.js'
 import type { DatabaseHandle } from '../../lib/node/database-handle.js'
 import { Drain } from '../../lib/node/drain.js'

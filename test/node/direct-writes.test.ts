@@ -3,7 +3,7 @@ import { mock } from 'node:test'
 import test, { type ExecutionContext } from 'ava'
 import { asksForFeatures, encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
-import type { EngineOptions } from '../../lib/engine/database.js'
+import type { EngineOptions } from '../../lib/engine/engine.js'
 import type { NodeLimits } from '../../lib/options.js'
 import { settled, startServer, until, WireClient, type TestServer } from '../support/wire.js'
 

@@ -4,7 +4,7 @@ import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } f
 import path from 'node:path'
 import { connect } from '../../lib/client/client.js'
 import { encodeContentHeader, encodeDatabaseHeader } from '../../lib/codec/data-directory.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { inspect } from '../../lib/node/inspection.js'
 import { Node } from '../../lib/node/node.js'

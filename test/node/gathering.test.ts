@@ -1,7 +1,7 @@
 /** When captured transactions enter the log at once, and when they wait for others while an entry is under way. */
 import test, { type ExecutionContext } from 'ava'
 import { bootTimeMs } from '../../lib/clock.js'
-import type { Engine } from '../../lib/engine/database.js'
+import type { Engine } from '../../lib/engine/engine.js'
 import type { Node } from '../../lib/node/node.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'

@@ -1,7 +1,7 @@
 /** Values that are too many bytes to copy on the loop: a worker binds them, and no client can tell. */
 import test, { type ExecutionContext } from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
-import { Engine, type EngineOptions } from '../../lib/engine/database.js'
+import { Engine, type EngineOptions } from '../../lib/engine/engine.js'
 import { StatementCursor } from '../../lib/node/statement-cursor.js'
 import { startServer, WireClient } from '../support/wire.js'
 

@@ -1,7 +1,7 @@
 /** Names that C dqlite 1.11 confuses, in a log of ours and in snapshots. Those in a log of C are in interop/mixed-cluster.test.ts. */
 import test from 'ava'
 import { encodeContentHeader, encodeDatabaseHeader } from '../../lib/codec/data-directory.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { inspect } from '../../lib/node/inspection.js'
 import { Node } from '../../lib/node/node.js'
 import { StateMachine } from '../../lib/node/state-machine.js'

@@ -116,7 +116,7 @@ withLimits(
   },
 )
 
-const engineLibrary = JSON.stringify(new URL('../../lib/engine/database.js', import.meta.url))
+const engineLibrary = JSON.stringify(new URL('../../lib/engine/engine.js', import.meta.url))
 async function outputOf(program: string): Promise<string> {
   const parameters = ['--input-type=module', '-e', program]
   return (await promisify(execFile)(process.execPath, parameters, { timeout: 60_000 })).stdout

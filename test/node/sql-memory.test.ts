@@ -1,7 +1,7 @@
 /** What SQL takes of memory and temporary files: who is refused at `sqlMemoryBytesMax`, what is left of it, and who is not. */
 import test, { type ExecutionContext } from 'ava'
 import { encodeParameters } from '../../lib/codec/tuple.js'
-import type { EngineOptions } from '../../lib/engine/database.js'
+import type { EngineOptions } from '../../lib/engine/engine.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, WireClient, type RowsAnswer, type TestServer } from '../support/wire.js'
 

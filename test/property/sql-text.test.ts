@@ -3,7 +3,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { cutScript } from '../../lib/cli/script.js'
 import * as text from '../../lib/client/sql-text.js'
-import { Engine } from '../../lib/engine/database.js'
+import { Engine } from '../../lib/engine/engine.js'
 import { exec, replicate } from '../support/engine.js'
 
 const engine = Engine.create({ statementBudgetMs: 10_000 })

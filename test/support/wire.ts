@@ -17,7 +17,7 @@ import { MessageStream, type RawMessage } from '../../lib/codec/message-stream.j
 import { decodeRows, encodeParameters, type SqlValue } from '../../lib/codec/tuple.js'
 import type { ServerWire } from '../../lib/network/dial.js'
 import { DirectSocket } from '../../lib/network/direct-socket.js'
-import { Engine, type EngineOptions } from '../../lib/engine/database.js'
+import { Engine, type EngineOptions } from '../../lib/engine/engine.js'
 import { Drain } from '../../lib/node/drain.js'
 import { Executor } from '../../lib/node/executor.js'
 import type { GatewaysOptions, HandedOverPeer } from '../../lib/node/gateway.js'
