@@ -104,15 +104,9 @@ export class RowsBuffer {
   }
 }
 
-interface ConnectionEvents {
-  /** A message that did not fit the buffer at hand, or that a worker has made. */
-  readonly onRows: (bytes: number) => void
-  readonly onClosed: () => void
-}
-
 export class Connection {
   readonly #native: NativeConnection
-  readonly #events: ConnectionEvents
+  readonly #onClosed: () => void
   readonly #cache: StatementCache<Statement>
   #running: Promise<unknown> | undefined
   #closing: Promise<void> | undefined
@@ -124,10 +118,10 @@ export class Connection {
   #scope: number = nativeScope.outside
 
   /** Made by `Database.connect`. */
-  constructor(native: NativeConnection, cacheBudget: CacheBudget, events: ConnectionEvents) {
+  constructor(native: NativeConnection, cacheBudget: CacheBudget, onClosed: () => void) {
     this.#cache = new StatementCache(cacheBudget, () => native.isMemoryShort())
     this.#native = native
-    this.#events = events
+    this.#onClosed = onClosed
   }
 
   /** The first statement at or after `offset`. Throws SQLite's error. */
@@ -349,7 +343,7 @@ export class Connection {
     this.disownRows()
     this.#cache.clear()
     this.#native.close()
-    this.#events.onClosed()
+    this.#onClosed()
   }
 
   /** For Statement: the error of the call that has just failed. */
@@ -404,7 +398,6 @@ export class Connection {
     target.reserve(bytes)
     this.#native.takeRows(target.bytes, target.offset)
     target.filled(bytes)
-    this.#events.onRows(bytes)
   }
 
   /** For Statement: nothing may be called on a closed connection, or while a worker has it. */

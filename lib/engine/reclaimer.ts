@@ -59,7 +59,7 @@ export class Reclaimer {
     this.#trim = trim
   }
 
-  /** Bytes of a transaction were captured or applied, of a snapshot restored, or of large results made. */
+  /** Bytes of a transaction were captured or applied, or of a snapshot restored. */
   moved(bytes: number): void {
     this.#moved += bytes
     this.#burstBytes = Math.max(this.#burstBytes, bytes)

@@ -14,7 +14,7 @@ type Directory = Pick<OpenedDirectory, 'freeBytes' | 'segmentBytes'>
 
 export class ReturningRoom {
   readonly #directory: Directory
-  /** Progress is counted from here; -Infinity: nobody is waiting. */
+  /** Progress is counted from here. It never falls: a file that comes and goes is none. -Infinity: nobody is waiting. */
   #markBytes = -Infinity
   #quietLooks = 0
 
@@ -29,7 +29,7 @@ export class ReturningRoom {
     this.#quietLooks = hasGrown ? 0 : this.#quietLooks + 1
     const isComing = freeBytes < wantedBytes && this.#quietLooks < quietLooksMax
     if (!isComing) this.#markBytes = -Infinity
-    else if (hasGrown || freeBytes < this.#markBytes) this.#markBytes = freeBytes
+    else if (hasGrown) this.#markBytes = freeBytes
     return isComing
   }
 }

@@ -463,20 +463,24 @@ for (const size of [1, 3])
     },
   )
 
-test.serial('when no more comes but a trickle, writers get what there is, though no snapshot fits', async (t) => {
-  const cluster = new VirtualCluster()
-  await cluster.run(async () => {
-    const { nodes, write, free } = await filledByLog(cluster, 1)
-    free(400 * KiB)
-    for (let second = 0; second < 6; second++) {
-      free(KiB)
-      await cluster.world.run(1000)
-    }
-    t.is(nodes[0]!.status.disk, 'good')
-    await write(5)
-    t.is(nodes[0]!.metrics().snapshotsTaken, 0)
+for (const [what, bytesAt] of [
+  ['no more comes but a trickle', () => KiB],
+  ['a file comes and goes', (second: number) => (second % 2 === 0 ? -20 : 20) * KiB],
+] as const)
+  test.serial(`when ${what}, writers get what there is, though no snapshot fits`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { nodes, write, free } = await filledByLog(cluster, 1)
+      free(400 * KiB)
+      for (let second = 0; second < 8; second++) {
+        free(bytesAt(second))
+        await cluster.world.run(1000)
+      }
+      t.is(nodes[0]!.status.disk, 'good')
+      await write(5)
+      t.is(nodes[0]!.metrics().snapshotsTaken, 0)
+    })
   })
-})
 
 test.serial('room that comes under a quota, of which nothing tells, goes to the next snapshot as well', async (t) => {
   const cluster = new VirtualCluster()
