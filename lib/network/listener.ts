@@ -223,7 +223,9 @@ export class Listener {
 }
 
 /** Of an arrival from an address that has shown a good certificate: many addresses that flood each keep fewer waiting than its pool. */
-const welcomeWeight = 1 / 32
+const poolWeight = 1 / 32
+/** Of all places. More is a flood, too, as through a proxy. */
+const poolShareMax = 1 / 4
 
 type Stage = 'stranger' | 'client' | 'peer'
 
@@ -285,7 +287,8 @@ class Census {
     const byAddress = Map.groupBy(strangers, ({ from }) => from)
     let [most, oldest]: [number, Arrival | undefined] = [0, undefined]
     for (const those of byAddress.values()) {
-      const weight = those.length * those[0]!.weight
+      const isPool = those[0]!.isFromWelcomeAddress && those.length <= poolShareMax * this.#max.stranger
+      const weight = those.length * (isPool ? poolWeight : 1)
       if (weight > most) [most, oldest] = [weight, those[0]]
     }
     oldest?.giveUpPlace()
@@ -325,9 +328,8 @@ class Arrival {
     if (!this.#become('stranger')) this.destroy()
   }
 
-  /** When room is made. */
-  get weight(): number {
-    return this.#door.acceptor?.hasWelcomed(this.from) === true ? welcomeWeight : 1
+  get isFromWelcomeAddress(): boolean {
+    return this.#door.acceptor?.hasWelcomed(this.from) === true
   }
 
   get isStranger(): boolean {

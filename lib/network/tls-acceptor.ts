@@ -25,7 +25,7 @@ const suspectsPauseMs = { perHandshake: 5, perKiB: 1.5 }
 const shownBytesMax = 48 * 1024
 /** A suspect whose certificate has been mended waits, too. Long enough for all lanes that end at once. */
 const suspectsPauseMsMax = 2000
-/** An address that has been welcome comes before all others until it has so many lanes. */
+/** Addresses that have been welcome come before all others until together they have so many lanes: they may be proxies. */
 const welcomeLanesMax = lanesMax / 2
 
 export interface Accepting {
@@ -118,8 +118,10 @@ export class TlsAcceptor {
   #firstInLine(): Waiting {
     const lanes = new Map<Accepting['from'], number>()
     for (const from of this.#busy.values()) lanes.set(from, (lanes.get(from) ?? 0) + 1)
+    const welcomeLanes = [...this.#busy.values()].filter((from) => this.hasWelcomed(from)).length
+    const headStart = welcomeLanes < welcomeLanesMax ? lanesMax : 1
     const rankOf = ({ from }: Waiting): number => {
-      if (this.hasWelcomed(from)) return (lanes.get(from) ?? 0) - welcomeLanesMax
+      if (this.hasWelcomed(from)) return (lanes.get(from) ?? 0) - headStart
       if (this.#isSuspect({ from })) return vainTriesMax + this.#reputation.lastTryOf(from)
       return this.#reputation.vainTriesOf(from)
     }

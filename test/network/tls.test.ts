@@ -585,27 +585,45 @@ for (const [who, from] of [
     t.is(ended[0], from)
   })
 
-test.serial('where all places are taken, the pool of a welcome address is not taken for the flood', async (t) => {
-  const { listener } = await listen(t, { arrivalsMax: 20, handshakeTimeoutMs: 600_000 })
-  const first = await secure(listener.address, { timeoutMs: 60_000 })
-  first.write(hello)
-  await once(first, 'data')
-  first.destroy()
-  const port = Number(listener.address.split(':')[1])
-  const silent = async (localAddress: string): Promise<net.Socket> => {
-    const socket = net.connect({ host: '127.0.0.1', port, localAddress })
-    t.teardown(() => socket.destroy())
-    await once(socket, 'connect')
-    return socket.on('error', () => undefined).resume()
+test.serial('stalled handshakes through two welcome addresses do not come before a new one', async (t) => {
+  const { accept, knock, ended } = standingDoor(t)
+  for (const proxy of ['proxy 0', 'proxy 1']) await knock(proxy, certified)
+  const stalled: Duplex[] = []
+  while (stalled.length < 80) {
+    stalled.push(accept(`proxy ${stalled.length % 2}`).far)
+    await new Promise(setImmediate)
   }
-  const all: net.Socket[] = []
-  for (let i = 0; i < 21; i++) all.push(await silent(i < 10 ? '127.0.0.1' : `127.0.1.${i}`))
-  await until(() => all.some((socket) => socket.destroyed), 'one to give up its place')
-  t.is(
-    all.findIndex((socket) => socket.destroyed),
-    10,
-  )
+  const newcomer = knock('new', certified)
+  stalled[0]!.destroy()
+  await newcomer
+  t.is(ended.at(-1), 'new')
 })
+
+for (const [count, verdict, loser] of [
+  [5, 'are taken for a pool', 5],
+  [6, 'are taken for a flood', 0],
+] as const)
+  test.serial(`where all twenty places are taken, ${count} of a welcome address ${verdict}`, async (t) => {
+    const { listener } = await listen(t, { arrivalsMax: 20, handshakeTimeoutMs: 600_000 })
+    const first = await secure(listener.address, { timeoutMs: 60_000 })
+    first.write(hello)
+    await once(first, 'data')
+    first.destroy()
+    const port = Number(listener.address.split(':')[1])
+    const silent = async (localAddress: string): Promise<net.Socket> => {
+      const socket = net.connect({ host: '127.0.0.1', port, localAddress })
+      t.teardown(() => socket.destroy())
+      await once(socket, 'connect')
+      return socket.on('error', () => undefined).resume()
+    }
+    const all: net.Socket[] = []
+    for (let i = 0; i < 21; i++) all.push(await silent(i < count ? '127.0.0.1' : `127.0.1.${i}`))
+    await until(() => all.some((socket) => socket.destroyed), 'one to give up its place')
+    t.is(
+      all.findIndex((socket) => socket.destroyed),
+      loser,
+    )
+  })
 
 test.serial('a slow handshake does not give way to suspects who only wait for their pause to end', async (t) => {
   const { accept, knock, knockInVain } = standingDoor(t)
