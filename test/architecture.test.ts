@@ -50,6 +50,7 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
     'network/credentials',
     'network/dial',
     'network/tls',
+    'network/tls-pieces',
     'raft/types',
     'channels',
     'errors',

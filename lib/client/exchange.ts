@@ -8,6 +8,7 @@ import { decodeResponse, encodeHandshake, responseCodes } from '../codec/client-
 import { MessageStream, MessageTooLong, type RawMessage } from '../codec/message-stream.js'
 import { DqliteError, errorFromWire, errorKinds, messageOf } from '../errors.js'
 import { isShortWrite, isSystemSocket, type Wire } from '../network/dial.js'
+import { writeInPiecesIfTls } from '../network/tls-pieces.js'
 import { explainBreak, lateRefusal } from '../network/tls.js'
 import { afterSending, type Deadline } from './deadline.js'
 
@@ -62,6 +63,7 @@ export class Exchange {
   constructor(address: string, socket: Wire, options: ExchangeOptions) {
     this.address = address
     this.#socket = socket
+    writeInPiecesIfTls(socket)
     this.#hasGreeted = options.isGreeted ?? false
     this.#messageBytesMax = options.messageBytesMax
     this.#messages = new MessageStream({ bodyBytesMax: options.messageBytesMax })

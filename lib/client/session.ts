@@ -363,7 +363,7 @@ export class Session {
     if (request.type === 'querySql') this.#refuseTail(String(request.sql))
     this.#begin([this.#encode(request)], deadline)
     if (isWrite) this.#exchange.readAhead()
-    if (request.type === 'querySql') this.#querySql = String(request.sql)
+    if (request.type === 'querySql' && !this.#exchange.isOurs) this.#querySql = String(request.sql)
     return new Result(this, rowsOptions)
   }
 

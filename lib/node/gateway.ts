@@ -24,6 +24,7 @@ import type { SlowStatement } from '../channels.js'
 import type { Breaks } from '../network/breaks.js'
 import { unsentBelowTls, type ServerWire } from '../network/dial.js'
 import { DirectSocket } from '../network/direct-socket.js'
+import { writeInPiecesIfTls } from '../network/tls-pieces.js'
 import { requestBytesMaxOf, type NodeLimits } from '../options.js'
 import type { ServerId } from '../raft/types.js'
 import { asOneText } from '../redact.js'
@@ -177,6 +178,7 @@ export class Gateway implements Client {
     this.isLegacy = client.protocol === legacyProtocolVersion
     this.requestBytesMax = requestBytesMaxOf(options.limits)
     this.#socket = client.socket
+    writeInPiecesIfTls(client.socket)
     if (!(client.socket instanceof DirectSocket) && options.asksAddon !== false) this.#asker = new Asker(this)
     this.#stream = new MessageStream({ bodyBytesMax: options.limits.requestBytesMax })
     this.#outbox = new Outbox({

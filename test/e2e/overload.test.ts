@@ -4,9 +4,11 @@
  * served, and nothing that was acknowledged is lost.
  */
 import test, { type ExecutionContext } from 'ava'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
+import path from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import { areIdentical, convergedCopies } from '../../lib/cli/evidence.js'
 import { joinAll } from '../../lib/cli/local-cluster.js'
@@ -14,6 +16,7 @@ import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { Client } from '../../lib/client/client.js'
 import { encodeHandshake, encodeRequest, protocolVersion } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
+import { Authority } from '../support/certificates.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 const MiB = 1024 * 1024
@@ -168,6 +171,26 @@ for (const [what, sql] of [
     t.log(`${Math.round(grown / MiB)} MiB`)
     t.true(grown < clients.length * pageCacheBytes)
   })
+
+test('with TLS a member does not keep the memory of the largest message of each connection', async (t) => {
+  const [dir, tls] = [temporaryDirectory(t), new Authority().issue({ names: ['127.0.0.1'] })]
+  const flags = (['cert', 'key', 'ca'] as const).map((name) => {
+    writeFileSync(path.join(dir, name), tls[name])
+    return `--tls-${name}=${path.join(dir, name)}`
+  })
+  const node = await startNode(t, flags)
+  const clients = Array.from(
+    { length: 100 },
+    () => new Client({ addresses: [node.options.address], database: 'app', tls }),
+  )
+  t.teardown(() => Promise.all(clients.map((client) => client.close({ timeoutMs: 1 }))))
+  const value = randomBytes(4 * MiB)
+  const before = rssBytes(node.pid)
+  for (const client of clients) t.true(value.equals((await client.query('SELECT ? v', [value]))[0]!.v as Uint8Array))
+  const grown = rssBytes(node.pid) - before
+  t.log(`${Math.round(grown / MiB)} MiB`)
+  t.true(grown < clients.length * value.length * 0.75)
+})
 
 test('a database that grows takes the memory of its pages, and hardly more', async (t) => {
   const node = await startNode(t, ['--set', `snapshotLogBytesMin=${1024 * MiB}`])
