@@ -17,6 +17,7 @@
 extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
 extern "C" void dqlite_clear_interrupt(sqlite3* db);
 extern "C" void dqlite_roll_back(sqlite3* db);
+extern "C" void dqlite_forget_error_text(sqlite3* db);
 extern "C" void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema);
 extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
 extern "C" int dqlite_forget_old_schema(sqlite3* db);
@@ -338,6 +339,7 @@ void Connection::SetError(int code) {
     // With other words than these, clients take SQLITE_NOMEM for "not leader".
     const std::string_view message = code == SQLITE_NOMEM ? sqlite3_errstr(code) : sqlite3_errmsg(db_);
     SetError(code, std::string(Shortened(message, kMessageBytesMax)) + (message.size() > kMessageBytesMax ? "…" : ""));
+    if (message.size() > kMessageBytesMax) dqlite_forget_error_text(db_);
   }
 }
 

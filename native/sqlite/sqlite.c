@@ -554,6 +554,17 @@ enum {
 // then no COMMIT and no ROLLBACK could do.
 void dqlite_clear_interrupt(sqlite3* db) { AtomicStore(&db->u1.isInterrupted, 0); }
 
+// SQLite keeps the memory of the longest message until the connection closes, and a reset puts its statement's there again.
+void dqlite_forget_error_text(sqlite3* db) {
+  for (Vdbe* statement = db->pVdbe; statement != 0; statement = statement->pVNext) {
+    sqlite3DbFree(db, statement->zErrMsg);
+    statement->zErrMsg = 0;
+  }
+  if (db->pErr == 0) return;
+  sqlite3VdbeMemRelease(db->pErr);
+  sqlite3ValueSetNull(db->pErr);
+}
+
 // What ROLLBACK does, without a statement: that needs memory, and may be interrupted. This cannot fail.
 void dqlite_roll_back(sqlite3* db) {
   db->nVdbeRead++;  // SQLite counts on the statement, and leaves the view to others that still run

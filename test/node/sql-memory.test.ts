@@ -91,6 +91,12 @@ for (const [name, [sql, error]] of Object.entries(greedy)) {
   })
 }
 
+test.serial('long errors do not stay with their connections', async (t) => {
+  const server = await start(t)
+  for (let count = 0; count < 20; count++)
+    t.regex(await (await WireClient.open(server)).exec(`SELECT ${'x'.repeat(2 * MiB)}`), /^1 no such column/)
+})
+
 for (const isPrepared of [false, true])
   test.serial(
     `who interrupts a long text that is refused goes on in no transaction that is gone: ${isPrepared ? 'PREPARE' : 'EXEC_SQL'}`,
