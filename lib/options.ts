@@ -358,7 +358,7 @@ export const nodeOptions = {
     'bytes',
     0,
     64 * GiB,
-    'Replaced pages that the readers of a database keep, beyond what the oldest of them sees and the size of the database once more; beyond, they end as at walFramesMax.',
+    'Replaced pages that readers keep, beyond twice the size of their database; databases share it, and beyond its share the readers of one end as at walFramesMax. As much for dumps, beyond the one that keeps most: for a new one those end whose clients have let them wait longest.',
   ),
 } as const satisfies Record<string, NumberOption>
 

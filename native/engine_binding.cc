@@ -467,6 +467,9 @@ napi_value RestoreWrite(const Call& call) {
 napi_value ImageBytes(const Call& call) {
   return call.FromNumber(static_cast<double>(call.Self<ImageObject>()->image.bytes()));
 }
+napi_value ImageKeptBytes(const Call& call) {
+  return call.FromNumber(static_cast<double>(call.Self<ImageObject>()->image.KeptBytes()));
+}
 // read(target) → bytes; -1: the page file has failed; -2: the pages have changed by themselves
 napi_value ImageRead(const Call& call) {
   const Bytes target = call.GetBytes(0);
@@ -881,6 +884,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
   environment->image = Keep(env, DefineClass(env, "Image", Adopt<ImageObject>, nullptr,
       {
           Method("byteLength", Export<ImageBytes>),
+          Method("keptBytes", Export<ImageKeptBytes>),
           Method("read", Export<ImageRead>),
           Method("close", Export<ImageClose>),
       }));

@@ -36,6 +36,13 @@ std::shared_ptr<Database> Image::Close() {
   return std::exchange(database_, nullptr);
 }
 
+uint64_t Image::KeptBytes() const {
+  const WorkerGuard guard(database_->mutex_);
+  // Beside a long reader those that replace them stay in the log.
+  const uint32_t later_frames = database_->pub_.max_frame - std::max(max_frame_, database_->backfilled_);
+  return std::min(bytes() - offset_, (uint64_t{kept_.count} + later_frames) * wal::kPageBytes);
+}
+
 size_t Image::Read(uint8_t* out, size_t bytes) {
   if (failure_ != 0) return failure_;
   size_t done = 0;

@@ -28,6 +28,8 @@ class Image {
   Image& operator=(const Image&) = delete;
 
   uint64_t bytes() const { return static_cast<uint64_t>(pages_) * wal::kPageBytes; }
+  // At most, of pages that were replaced and that it has yet to read; other images may share them. Loop thread.
+  uint64_t KeptBytes() const;
   static constexpr size_t kFailed = SIZE_MAX, kChanged = SIZE_MAX - 1;
   // The next bytes; 0: the end. Then and from then on, kFailed: the disk has failed; kChanged, instead of the last bytes: these
   // were not the pages that had been written, as where a bit has turned in memory. Loop thread.

@@ -178,7 +178,7 @@ class Database {
   uint32_t pages() const;             // of the committed view
   std::optional<uint64_t> checksum() const { return pub_checksum_; }  // of that view, too
   uint64_t LivePages() const;         // images held, of any age
-  // Of those, the versions that only views between the oldest and the newest see, as far as the checkpoints have seen.
+  // Of those, the older versions in the log that readers see, as far as the checkpoints have seen.
   uint32_t PagesBetween() const;
   uint64_t PagesOnDisk() const;       // of those
   uint32_t FramesToPageOut() const;   // published ones that no checkpoint has offered to the page file yet; 0 without one
@@ -223,7 +223,8 @@ class Database {
     uint32_t pages = 0;          // in that
     uint32_t last_frame = 0;     // of the log when it began
     uint32_t again_at = 0;       // it begins again when the log has grown to this
-    uint32_t between = 0;        // see PagesBetween
+    uint32_t for_readers = 0;    // of `kept`, older versions that a reader sees
+    uint32_t between = 0;        // those of the last time, unless there are more already
   };
 
   static uint32_t RandomWord();

@@ -90,7 +90,9 @@ void Database::Backfill(uint32_t max_frame) {
   for (; backfilled_ < max_frame; backfilled_++) {
     const Frame& frame = frames_[backfilled_];
     if (frame.page == kNoPage) continue;  // FreeUnseen was here: a later frame has the page
-    if (sweep_.between > 0) sweep_.between--;  // the oldest views have gone; the next sweep may be far off
+    // The oldest readers have gone, and the next sweep may be far off.
+    if (sweep_.between > 0) sweep_.between--;
+    if (sweep_.for_readers > 0 && backfilled_ >= sweep_.left.back()) sweep_.for_readers--;
     const uint32_t number = GetBigEndian32(frame.header);
     const PageRef before = main_.Set(number, frame.page);
     if (!KeepForImages(number, before, backfilled_ + 1) && before != kNoPage) store_->Free(before);
@@ -102,18 +104,19 @@ void Database::Backfill(uint32_t max_frame) {
 // beginning, a part at a time, and begins again when the log has grown by as much as it has kept. Leaves out what it has
 // freed before: else each time would take longer, and leave more garbage behind it.
 void Database::FreeUnseen(uint32_t frames_max) {
-  auto& [left, kept, newer, pages, last_frame, again_at, between] = sweep_;
+  auto& [left, kept, newer, pages, last_frame, again_at, for_readers, between] = sweep_;
   if (left.empty()) {
     if (spec_.max_frame < again_at) return;
     left.assign(kept.rbegin(), kept.rend());
     kept.clear();
     for (last_frame = std::max(last_frame, backfilled_); last_frame < spec_.max_frame;) left.push_back(++last_frame);
   }
-  std::vector<uint32_t> views{pub_.max_frame, spec_.max_frame};
-  for (const Transaction& transaction : captured_) views.push_back(transaction.header.max_frame);
-  for (const File* reader : readers_) views.insert(views.end(), {reader->pub_frame, reader->spec_frame});
-  for (const Image* image : open_images_) views.push_back(image->max_frame_);
-  std::ranges::sort(views, [](auto a, auto b) { return a < b; });  // not libc++'s own: see page_store.cc
+  std::vector<uint32_t> of_readers, of_others{pub_.max_frame, spec_.max_frame};
+  for (const File* reader : readers_) of_readers.insert(of_readers.end(), {reader->pub_frame, reader->spec_frame});
+  for (const Transaction& transaction : captured_) of_others.push_back(transaction.header.max_frame);
+  for (const Image* image : open_images_) of_others.push_back(image->max_frame_);
+  // Not libc++'s own: see page_store.cc.
+  for (auto* views : {&of_readers, &of_others}) std::ranges::sort(*views, [](auto a, auto b) { return a < b; });
   for (; !left.empty() && left.back() > backfilled_ && frames_max > 0; frames_max--, left.pop_back()) {
     const uint32_t frame = left.back();
     Frame& place = frames_[frame - 1];
@@ -121,8 +124,13 @@ void Database::FreeUnseen(uint32_t frames_max) {
     const uint32_t number = GetBigEndian32(place.header);
     const uint64_t next_version = newer.Get(number);
     if (next_version == 0) pages++;
-    const auto view = std::ranges::lower_bound(views, frame);
-    if (next_version == 0 || (view != views.end() && *view < next_version)) {
+    const auto is_seen_by = [&](const std::vector<uint32_t>& views) {
+      const auto view = std::ranges::lower_bound(views, frame);
+      return view != views.end() && *view < next_version;
+    };
+    const bool is_read = is_seen_by(of_readers);
+    if (is_read) between = std::max(between, ++for_readers);
+    if (next_version == 0 || is_read || is_seen_by(of_others)) {
       newer.Set(number, frame);
       kept.push_back(frame);
     } else {
@@ -132,7 +140,7 @@ void Database::FreeUnseen(uint32_t frames_max) {
   }
   if (!left.empty() && left.back() > backfilled_) return;
   left.clear();
-  between = static_cast<uint32_t>(kept.size()) - pages;
+  between = std::exchange(for_readers, 0);
   again_at = spec_.max_frame + std::max<uint32_t>(wal::kRegionFrames, std::exchange(pages, 0));
   newer = {};
 }

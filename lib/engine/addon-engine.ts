@@ -91,6 +91,7 @@ export interface NativeConnection {
 
 export interface NativeImage {
   byteLength(): number
+  keptBytes(): number
   read(target: Uint8Array): number
   close(): void
 }

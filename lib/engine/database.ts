@@ -71,7 +71,7 @@ export interface OfEngine {
   readonly reclaimer: Reclaimer
   readonly cacheBudget: CacheBudget
   readonly pageOutFramesMin: number
-  readonly all: { readonly size: number }
+  readonly all: ReadonlyMap<string, Database>
 }
 
 export class Database {
@@ -122,13 +122,10 @@ export class Database {
       const [code, message] = native as readonly [number, string]
       throw errorFromWire(code, message)
     }
-    const connection: Connection = new Connection(native as NativeConnection, this.#cacheBudget, {
-      onRows: (bytes) => this.#reclaimer.moved(bytes),
-      onClosed: () => {
-        this.#connections.delete(connection)
-        this.#reclaimer.onClosed()
-        if (this.#connections.size === 0) this.#native.endSharing()
-      },
+    const connection: Connection = new Connection(native as NativeConnection, this.#cacheBudget, () => {
+      this.#connections.delete(connection)
+      this.#reclaimer.onClosed()
+      if (this.#connections.size === 0) this.#native.endSharing()
     })
     this.#connections.add(connection)
     this.#reclaimer.onOpened()
@@ -332,9 +329,20 @@ export class Database {
     return this.#native.livePages()
   }
 
-  /** Those of `livePages` that only views between the oldest and the newest see, as the last checkpoints have found. */
+  /** Those of `livePages` that are kept for readers other than the oldest, as the last checkpoints have found. */
   get pagesBetween(): number {
     return this.#native.pagesBetween()
+  }
+
+  /**
+   * Each reader keeps the versions that it sees. Up to its own size they are a database's due, so that two readers are no crowd, however
+   * large it is; those databases whose readers keep more share `bytesMax`.
+   */
+  keepsTooManyOldPages(bytesMax: number): boolean {
+    const excessOf = ({ pagesBetween, pages }: Database): number => (pagesBetween - pages) * pageBytes
+    if (excessOf(this) <= 0) return false
+    const sharers = this.#all.values().reduce((count, each) => count + Number(excessOf(each) > 0), 0)
+    return excessOf(this) * sharers > bytesMax
   }
 
   /** Those of `livePages` that are in the page file. */
@@ -441,6 +449,11 @@ export class DatabaseImage {
     this.#name = name
     this.#native = native
     this.byteLength = native.byteLength()
+  }
+
+  /** At most, of pages that were replaced and that it has yet to give. Other images may share them. */
+  get keptBytes(): number {
+    return this.#native.keptBytes()
   }
 
   /**

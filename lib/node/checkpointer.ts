@@ -164,11 +164,10 @@ export class Checkpointer {
     if (progress === 'speculative') this.#checkpointAt = 0
   }
 
-  /** Each reader keeps the versions that it sees. One beside a snapshot or a dump never keeps too many, however large the database. */
   get #isAtLimit(): boolean {
-    const { walFrames, pagesBetween, pages } = this.#lane.database
+    const { database } = this.#lane
     const { walFramesMax, oldPagesBytesMax } = this.#limits
-    return walFrames >= walFramesMax || (pagesBetween - pages) * pageBytes > oldPagesBytesMax
+    return database.walFrames >= walFramesMax || database.keepsTooManyOldPages(oldPagesBytesMax)
   }
 
   async #giveGrace(): Promise<void> {

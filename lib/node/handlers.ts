@@ -18,11 +18,13 @@ import {
 import type { BrokenWay, NodeMetrics } from '../codec/node-metrics.js'
 import type { Engine } from '../engine/engine.js'
 import { DqliteError, errorKinds } from '../errors.js'
+import type { NodeLimits } from '../options.js'
 import type { ConfigurationChange, Server, ServerId } from '../raft/types.js'
 import { Batch } from './batch.js'
 import type { DatabaseHandle } from './database-handle.js'
 import type { Responder } from './responder.js'
 import type { Executor } from './executor.js'
+import { OpenDumps } from './open-dumps.js'
 import type { Release } from './pipeline.js'
 import type { Replicator } from './replicator.js'
 import { failures } from './request-failures.js'
@@ -40,6 +42,8 @@ export interface Client extends Responder {
   onGone: (() => void) | undefined
   /** Of an answer that `answer` ends. `next` runs in a turn of its own, once the memory is the caller's again. */
   piece(bytes: Uint8Array, next: () => void): void
+  /** Ends the connection, for the sake of others. */
+  drop(): void
 }
 
 /** This node's failure domain and weight, as DESCRIBE tells them; WEIGHT changes the weight until the next start. */
@@ -56,6 +60,7 @@ export interface HandlersOptions {
   readonly executor: Executor
   readonly metadata: NodeMetadata
   readonly metrics: () => NodeMetrics
+  readonly limits: Pick<NodeLimits, 'oldPagesBytesMax'>
   /** Never rejects. */
   readonly findBrokenWays: (others: readonly Server[]) => Promise<BrokenWay[]>
 }
@@ -115,6 +120,7 @@ export class Handlers {
   readonly #metadata: NodeMetadata
   readonly #metrics: () => NodeMetrics
   readonly #findBrokenWays: HandlersOptions['findBrokenWays']
+  readonly #dumps: OpenDumps
 
   constructor(options: HandlersOptions) {
     this.#engine = options.engine
@@ -123,6 +129,7 @@ export class Handlers {
     this.#metadata = options.metadata
     this.#metrics = options.metrics
     this.#findBrokenWays = options.findBrokenWays
+    this.#dumps = new OpenDumps(options.engine, options.limits.oldPagesBytesMax)
   }
 
   /** Starts the request; its answer comes through `client`, at once or later. `body` holds the parameters. */
@@ -436,11 +443,14 @@ export class Handlers {
       throw new DqliteError('TOO_BIG', `${name} has ${left} bytes, and no message is as long as 32 GiB`, { cause })
     }
     const [head, tail] = heads as [Buffer, Buffer]
+    const dump = { database, image, end: () => client.drop() }
+    this.#dumps.add(dump)
     let isOpen = true
     const close = (): void => {
       if (!isOpen) return
       isOpen = false
       client.onGone = undefined
+      this.#dumps.remove(dump)
       image.close()
     }
     client.onGone = close
@@ -448,6 +458,7 @@ export class Handlers {
     // One in a turn of the loop, each in the memory of the last: fresh memory for a gigabyte is work for the collector.
     const send = (): void => {
       if (!isOpen) return
+      this.#dumps.onTaken(dump)
       try {
         const length = image.read(piece)
         if (length === 0) throw new DqliteError('DATA_CORRUPT', `the image of ${name} ends ${left} bytes early`)

@@ -292,6 +292,7 @@ export class Node {
         executor,
         metadata,
         metrics,
+        limits,
         findBrokenWays: (others) => transport.findBrokenWays(others),
       })
       const gateways: Gateways = new Gateways({

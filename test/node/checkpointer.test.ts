@@ -11,8 +11,7 @@ function atLimit(onInternalError: (error: unknown) => void, busyTimeoutMs = 5000
   const reader = { isReading: true, isStuck: false, askedAtMs: Infinity }
   const database = {
     walFrames: walFramesMax,
-    pages: 1,
-    pagesBetween: 0,
+    keepsTooManyOldPages: () => false,
     framesUntilCheckpoint: (frames: number) => frames,
     checkpoint: (): CheckpointProgress => (reader.isReading ? 'readers' : 'done'),
   }

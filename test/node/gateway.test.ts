@@ -1,7 +1,7 @@
 import { mock } from 'node:test'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { Connection } from '../../lib/engine/connection.js'
-import { EventEmitter } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import type { Socket } from 'node:net'
 import { encodeRequest, legacyProtocolVersion, protocolVersion } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
@@ -427,6 +427,51 @@ test('DUMP of a large database is streamed, and a client that leaves in the midd
   await until(() => server.gateways.connections === 1)
   t.is(await client.exec('INSERT INTO a VALUES(1)'), '21/1')
   t.deepEqual(server.internalErrors, [])
+})
+
+/** No dump may keep pages beside the one that keeps most. */
+async function withUnreadDumps(t: ExecutionContext) {
+  const server = await startServer({ oldPagesBytesMax: 0 })
+  t.teardown(() => server.close())
+  const writer = await WireClient.open(server)
+  await writer.exec(`CREATE TABLE a AS SELECT randomblob(1000000) x FROM (${many})`, 24)
+  const ends: DirectSocket[] = []
+  /** And `change` follows it. */
+  const dump = async (change = 'UPDATE a SET x = randomblob(1000000)'): Promise<WireClient> => {
+    const deaf = await WireClient.connect(server)
+    deaf.socket.pause()
+    deaf.request({ type: 'dump', name: 'test' })
+    await until(() => (server.ends.get(deaf.socket.localPort!)?.writableLength ?? 0) > 0)
+    ends.push(server.ends.get(deaf.socket.localPort!)!)
+    await writer.exec(change)
+    return deaf
+  }
+  return { server, dump, haveEnded: () => ends.map(({ destroyed }) => destroyed) }
+}
+
+for (const isRead of [false, true])
+  test(`a new dump ends those that keep too many pages${isRead ? ', also beside a long reader' : ''}`, async (t) => {
+    const { server, dump, haveEnded } = await withUnreadDumps(t)
+    if (isRead) await (await WireClient.open(server)).exec('BEGIN; SELECT count(*) FROM a')
+    for (let i = 0; i < 4; i++) await dump()
+    t.deepEqual([haveEnded(), server.internalErrors], [[true, true, false, false], []])
+  })
+
+test('a new dump ends none of a database that stays as it is', async (t) => {
+  const { dump, haveEnded } = await withUnreadDumps(t)
+  for (let i = 0; i < 4; i++) await dump('SELECT 1')
+  t.false(haveEnded().includes(true))
+})
+
+test('a new dump ends the one that has waited longest, not the oldest', async (t) => {
+  const { dump, haveEnded } = await withUnreadDumps(t)
+  const { socket } = await dump()
+  await dump()
+  socket.resume()
+  while (socket.bytesRead < 8_000_000) await once(socket, 'data')
+  socket.pause()
+  await dump()
+  t.deepEqual(haveEnded(), [false, true, false])
 })
 
 test('a DUMP that is too long for a message is refused, and frees the image', async (t) => {

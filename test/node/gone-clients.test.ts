@@ -36,6 +36,7 @@ const handlersOf = ({ engine, replicator, executor }: TestServer): Handlers =>
     executor,
     metadata: { failureDomain: 0, weight: 0 },
     metrics: never,
+    limits: { oldPagesBytesMax: 0 },
     findBrokenWays: never,
   })
 

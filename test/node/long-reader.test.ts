@@ -8,8 +8,8 @@ const ended = /^9 interrupted: .* walFramesMax$/
 const endless = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n, a'
 
 /** A table of a hundred rows with a page each. */
-async function filled(server: TestServer): Promise<WireClient> {
-  const writer = await WireClient.open(server)
+async function filled(server: TestServer, name?: string): Promise<WireClient> {
+  const writer = await WireClient.open(server, name)
   await writer.exec('CREATE TABLE a(x INTEGER PRIMARY KEY, generation, filling)')
   await writer.exec(
     `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${rows}) INSERT INTO a SELECT i, 0, hex(zeroblob(1500)) FROM n`,
@@ -67,26 +67,45 @@ test('beside a view that stays open writers go on, and memory is that of the dat
 })
 
 /** Each sees another generation of all rows. */
+async function stagger(server: TestServer, writer: WireClient, count: number, name?: string): Promise<WireClient[]> {
+  const readers: WireClient[] = []
+  while (readers.length < count) {
+    readers.push(await WireClient.open(server, name))
+    await readers.at(-1)!.exec('BEGIN; SELECT max(generation) FROM a')
+    await write(writer, 1)
+  }
+  return readers
+}
+
 async function staggeredReaders(t: ExecutionContext, count: number, oldPagesBytesMax: number) {
   const server = await startServer({ checkpointFrames: 200, oldPagesBytesMax, busyTimeoutMs: 1000 })
   t.teardown(() => server.close())
   const writer = await filled(server)
-  const readers: WireClient[] = []
-  let pagesMax = 0
-  while (readers.length < count) {
-    readers.push(await WireClient.open(server))
-    await readers.at(-1)!.exec('BEGIN; SELECT max(generation) FROM a')
-    await write(writer, 1)
-    pagesMax = Math.max(pagesMax, database(server).livePages)
-  }
-  return { server, writer, readers, pagesMax }
+  return { server, writer, readers: await stagger(server, writer, count) }
 }
 
 test('readers that each keep other pages are ended when these are too many', async (t) => {
-  const { writer, readers, pagesMax } = await staggeredReaders(t, 150, 2000 * 4096)
-  t.true(pagesMax < 2000 + 4096 + 5 * rows, `${pagesMax} pages`)
+  const { server, writer, readers } = await staggeredReaders(t, 150, 2000 * 4096)
+  t.true(database(server).livePages < 2000 + 4096 + 5 * rows)
   t.regex(await readers[0]!.exec('SELECT 1 FROM a WHERE 0'), ended)
   t.is(await writer.value('SELECT sum(generation) FROM a'), 150 * rows)
+})
+
+test('databases whose readers keep too much share the limit', async (t) => {
+  const { server, readers } = await staggeredReaders(t, 50, 6000 * 4096)
+  t.is(await readers[0]!.value('SELECT sum(generation) FROM a'), 0)
+  const [first] = await stagger(server, await filled(server, 'other'), 50, 'other')
+  t.regex(await first!.exec('SELECT 1 FROM a WHERE 0'), ended)
+})
+
+test('a lone reader is not ended for what images keep', async (t) => {
+  const { server, writer, readers } = await staggeredReaders(t, 1, 0)
+  for (let i = 0; i < 50; i++) {
+    const image = database(server).openImage()
+    t.teardown(() => image.close())
+    await write(writer, 1)
+  }
+  t.is(await readers[0]!.value('SELECT sum(generation) FROM a'), 0)
 })
 
 test('those who have ended do not count against those who stay', async (t) => {

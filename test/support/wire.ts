@@ -68,7 +68,15 @@ export async function startServer(
   const metrics = (): never => {
     throw new Error('here is no node that could have metrics')
   }
-  const handlers = new Handlers({ engine, replicator, executor, metadata, metrics, findBrokenWays: metrics })
+  const handlers = new Handlers({
+    engine,
+    replicator,
+    executor,
+    metadata,
+    metrics,
+    limits: all,
+    findBrokenWays: metrics,
+  })
   const peers: HandedOverPeer[] = []
   const slowRequests: SlowStatement[] = []
   const warnings: string[] = []
