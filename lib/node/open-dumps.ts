@@ -2,7 +2,7 @@
  * The dumps that are under way, and which of them end for the pages that they keep (decision 10). Knows bytes, and who has taken a
  * piece last; does not know how a dump is sent.
  */
-import type { Database, DatabaseImage } from '../engine/database.js'
+import { type Database, type DatabaseImage, pageBytes } from '../engine/database.js'
 import type { Engine } from '../engine/engine.js'
 
 export interface OpenDump {
@@ -46,8 +46,10 @@ export class OpenDumps {
     this.#dumps.delete(dump)
   }
 
-  /** A database that was deleted or replaced stays as a whole. */
   #keptBytes({ database, image }: OpenDump): number {
-    return this.#engine.find(database.name) === database ? image.keptBytes : image.byteLength
+    // One that was deleted or replaced stays as a whole.
+    if (this.#engine.find(database.name) !== database) return image.byteLength
+    // Beside a long reader the image counts each write of the same page.
+    return Math.min(image.keptBytes, Math.max(0, database.livePages - database.pages) * pageBytes)
   }
 }

@@ -4,8 +4,8 @@ import type { Database, DatabaseImage } from '../../lib/engine/database.js'
 import type { Engine } from '../../lib/engine/engine.js'
 import { type OpenDump, OpenDumps } from '../../lib/node/open-dumps.js'
 
-function dumpsOf(bytesMax: number) {
-  const database = { name: 'app' } as Database
+function dumpsOf(bytesMax: number, oldPages = 1000) {
+  const database = { name: 'app', pages: 10, livePages: 10 + oldPages } as Database
   const dumps = new OpenDumps({ find: (_) => database } as Engine, bytesMax)
   const ended: string[] = []
   const begin = (name: string, keptBytes: number, { isDeleted = false } = {}): OpenDump => {
@@ -32,6 +32,12 @@ test('one whose client reads stays, though it is the oldest; and one that keeps 
   dumps.onTaken(backup)
   begin('new', 0)
   t.deepEqual(ended, ['deaf'])
+})
+
+test('none keeps more than the old pages that there are', (t) => {
+  const { begin, ended } = dumpsOf(4096, 1)
+  for (const name of ['first', 'second', 'third']) begin(name, 1_000_000)
+  t.deepEqual(ended, [])
 })
 
 test('one of a deleted database keeps all of it', (t) => {
