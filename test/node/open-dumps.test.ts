@@ -6,7 +6,7 @@ import { type OpenDump, OpenDumps } from '../../lib/node/open-dumps.js'
 
 function dumpsOf(bytesMax: number, oldPages = 1000) {
   const database = { name: 'app', pages: 10, livePages: 10 + oldPages } as Database
-  const dumps = new OpenDumps({ find: (_) => database } as Engine, bytesMax)
+  const dumps = new OpenDumps({ find: () => database } as unknown as Engine, bytesMax)
   const ended: string[] = []
   const begin = (name: string, keptBytes: number, { isDeleted = false } = {}): OpenDump => {
     const dump: OpenDump = {
