@@ -519,7 +519,7 @@ const planted: readonly PlantedFault[] = [
     name: 'frees page images that a reader still needs',
     file: 'vfs_checkpoint.cc',
     replace:
-      '  for (const File* reader : readers_) views.insert(views.end(), {reader->pub_frame, reader->spec_frame});\n',
+      '  for (const File* reader : readers_) of_readers.insert(of_readers.end(), {reader->pub_frame, reader->spec_frame});\n',
     by: '',
     tool: 'fuzz',
     notices: /a reader sees something else/,
