@@ -141,8 +141,11 @@ export class Calm {
   #asksOnlyAbsent({ id, raft }: Machine): boolean {
     const newest = newestOf(this.#cluster.machines)
     if (raft === undefined || newest === undefined || !isVoter(newest.configuration, id)) return false
-    const others = this.#cluster.machines.filter((one) => one.id !== id && !this.#absent.includes(one))
-    return !isVoter(raft.configuration, id) || !others.some((one) => isVoter(raft.configuration, one.id))
+    // Former voters that it still asks tell the leader nothing that counts: none of them could take over.
+    const witnesses = this.#cluster.machines.filter(
+      (one) => one.id !== id && !this.#absent.includes(one) && isVoter(newest.configuration, one.id),
+    )
+    return !isVoter(raft.configuration, id) || !witnesses.some((one) => isVoter(raft.configuration, one.id))
   }
 
   #cutFrom(other: Machine): () => void {

@@ -258,4 +258,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'a leader that had stepped down while its disk hung began to send snapshots when that went on',
       pinnedBy: 'sender.test.ts',
     },
+    {
+      run: { seed: 1799542123, brief: true },
+      found: 'the simulator wanted a leader to make way for a voter that only former voters heard',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]
