@@ -352,7 +352,7 @@ napi_value DatabaseFreeUnused(const Call& call) {
 }
 // trim(imagesMax, imagesKept) → there were more
 napi_value DatabaseTrim(const Call& call) { return call.FromBool(DatabaseOf(call)->Trim(call.Size(0), call.Size(1))); }
-napi_value DatabasePagesBetween(const Call& call) { return call.FromNumber(DatabaseOf(call)->PagesBetween()); }
+napi_value DatabasePagesForReaders(const Call& call) { return call.FromNumber(DatabaseOf(call)->PagesForReaders()); }
 napi_value DatabaseLivePages(const Call& call) {
   return call.FromNumber(static_cast<double>(DatabaseOf(call)->LivePages()));
 }
@@ -822,7 +822,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("checkpoint", Export<DatabaseCheckpoint>),
           Method("freeUnused", Export<DatabaseFreeUnused>),
           Method("trim", Export<DatabaseTrim>),
-          Method("pagesBetween", Export<DatabasePagesBetween>),
+          Method("pagesForReaders", Export<DatabasePagesForReaders>),
           Method("livePages", Export<DatabaseLivePages>),
           Method("pagesOnDisk", Export<DatabasePagesOnDisk>),
           Method("framesToPageOut", Export<DatabaseFramesToPageOut>),

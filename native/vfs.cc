@@ -210,9 +210,9 @@ uint64_t Database::LivePages() const {
   return store_->Pages();
 }
 
-uint32_t Database::PagesBetween() const {
+uint32_t Database::PagesForReaders() const {
   const WorkerGuard guard(mutex_);
-  return sweep_.between;
+  return sweep_.known_for_readers;
 }
 
 uint64_t Database::PagesOnDisk() const {

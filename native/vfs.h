@@ -178,9 +178,8 @@ class Database {
   uint32_t pages() const;             // of the committed view
   std::optional<uint64_t> checksum() const { return pub_checksum_; }  // of that view, too
   uint64_t LivePages() const;         // images held, of any age
-  // Of those, the older versions in the log that readers see, as far as the checkpoints have seen.
-  uint32_t PagesBetween() const;
   uint64_t PagesOnDisk() const;       // of those
+  uint32_t PagesForReaders() const;   // of LivePages, older versions in the log that readers see, as far as the checkpoints have seen
   uint32_t FramesToPageOut() const;   // published ones that no checkpoint has offered to the page file yet; 0 without one
   // Moves the log into the main pages, at most so many frames of it at a time, as far as the oldest reader allows; above
   // that it frees the images that no reader can see any more. So memory is that of the database and of what readers
@@ -224,7 +223,7 @@ class Database {
     uint32_t last_frame = 0;     // of the log when it began
     uint32_t again_at = 0;       // it begins again when the log has grown to this
     uint32_t for_readers = 0;    // of `kept`, older versions that a reader sees
-    uint32_t between = 0;        // those of the last time, unless there are more already
+    uint32_t known_for_readers = 0;  // those of the last time, unless there are more already
   };
 
   static uint32_t RandomWord();

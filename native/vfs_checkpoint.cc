@@ -91,7 +91,7 @@ void Database::Backfill(uint32_t max_frame) {
     const Frame& frame = frames_[backfilled_];
     if (frame.page == kNoPage) continue;  // FreeUnseen was here: a later frame has the page
     // The oldest readers have gone, and the next sweep may be far off.
-    if (sweep_.between > 0) sweep_.between--;
+    if (sweep_.known_for_readers > 0) sweep_.known_for_readers--;
     if (sweep_.for_readers > 0 && backfilled_ >= sweep_.left.back()) sweep_.for_readers--;
     const uint32_t number = GetBigEndian32(frame.header);
     const PageRef before = main_.Set(number, frame.page);
@@ -104,7 +104,7 @@ void Database::Backfill(uint32_t max_frame) {
 // beginning, a part at a time, and begins again when the log has grown by as much as it has kept. Leaves out what it has
 // freed before: else each time would take longer, and leave more garbage behind it.
 void Database::FreeUnseen(uint32_t frames_max) {
-  auto& [left, kept, newer, pages, last_frame, again_at, for_readers, between] = sweep_;
+  auto& [left, kept, newer, pages, last_frame, again_at, for_readers, known_for_readers] = sweep_;
   if (left.empty()) {
     if (spec_.max_frame < again_at) return;
     left.assign(kept.rbegin(), kept.rend());
@@ -129,7 +129,7 @@ void Database::FreeUnseen(uint32_t frames_max) {
       return view != views.end() && *view < next_version;
     };
     const bool is_read = is_seen_by(of_readers);
-    if (is_read) between = std::max(between, ++for_readers);
+    if (is_read) known_for_readers = std::max(known_for_readers, ++for_readers);
     if (next_version == 0 || is_read || is_seen_by(of_others)) {
       newer.Set(number, frame);
       kept.push_back(frame);
@@ -140,7 +140,7 @@ void Database::FreeUnseen(uint32_t frames_max) {
   }
   if (!left.empty() && left.back() > backfilled_) return;
   left.clear();
-  between = std::exchange(for_readers, 0);
+  known_for_readers = std::exchange(for_readers, 0);
   again_at = spec_.max_frame + std::max<uint32_t>(wal::kRegionFrames, std::exchange(pages, 0));
   newer = {};
 }

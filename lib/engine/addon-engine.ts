@@ -134,7 +134,7 @@ export interface NativeDatabase {
   checksum(): number | undefined
   isDeleted(): boolean
   livePages(): number
-  pagesBetween(): number
+  pagesForReaders(): number
   pagesOnDisk(): number
   framesToPageOut(): number
   /** One of `nativeProgress`. */

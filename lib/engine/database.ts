@@ -330,16 +330,16 @@ export class Database {
   }
 
   /** Those of `livePages` that are kept for readers other than the oldest, as the last checkpoints have found. */
-  get pagesBetween(): number {
-    return this.#native.pagesBetween()
+  get pagesForReaders(): number {
+    return this.#native.pagesForReaders()
   }
 
   /**
-   * Each reader keeps the versions that it sees. Up to its own size they are a database's due, so that two readers are no crowd, however
-   * large it is; those databases whose readers keep more share `bytesMax`.
+   * Each reader keeps the versions that it sees. Up to its present size they are a database's due: two readers are no crowd, however
+   * large it is, unless it shrinks under them. Those databases whose readers keep more share `bytesMax`.
    */
   keepsTooManyOldPages(bytesMax: number): boolean {
-    const excessOf = ({ pagesBetween, pages }: Database): number => (pagesBetween - pages) * pageBytes
+    const excessOf = ({ pagesForReaders, pages }: Database): number => (pagesForReaders - pages) * pageBytes
     if (excessOf(this) <= 0) return false
     const sharers = this.#all.values().reduce((count, each) => count + Number(excessOf(each) > 0), 0)
     return excessOf(this) * sharers > bytesMax

@@ -66,27 +66,29 @@ test('beside a view that stays open writers go on, and memory is that of the dat
   t.deepEqual(server.internalErrors, [])
 })
 
-/** Each sees another generation of all rows. */
-async function stagger(server: TestServer, writer: WireClient, count: number, name?: string): Promise<WireClient[]> {
+/** Each sees another generation of all rows. `pagesMax`: the most that the database held meanwhile. */
+async function stagger(server: TestServer, writer: WireClient, count: number, name = 'test') {
   const readers: WireClient[] = []
+  let pagesMax = 0
   while (readers.length < count) {
     readers.push(await WireClient.open(server, name))
     await readers.at(-1)!.exec('BEGIN; SELECT max(generation) FROM a')
     await write(writer, 1)
+    pagesMax = Math.max(pagesMax, server.engine.find(name)!.livePages)
   }
-  return readers
+  return { readers, pagesMax }
 }
 
 async function staggeredReaders(t: ExecutionContext, count: number, oldPagesBytesMax: number) {
   const server = await startServer({ checkpointFrames: 200, oldPagesBytesMax, busyTimeoutMs: 1000 })
   t.teardown(() => server.close())
   const writer = await filled(server)
-  return { server, writer, readers: await stagger(server, writer, count) }
+  return { server, writer, ...(await stagger(server, writer, count)) }
 }
 
 test('readers that each keep other pages are ended when these are too many', async (t) => {
-  const { server, writer, readers } = await staggeredReaders(t, 150, 2000 * 4096)
-  t.true(database(server).livePages < 2000 + 4096 + 5 * rows)
+  const { writer, readers, pagesMax } = await staggeredReaders(t, 150, 2000 * 4096)
+  t.true(pagesMax < 2000 + 4096 + 5 * rows, `${pagesMax} pages`)
   t.regex(await readers[0]!.exec('SELECT 1 FROM a WHERE 0'), ended)
   t.is(await writer.value('SELECT sum(generation) FROM a'), 150 * rows)
 })
@@ -94,8 +96,8 @@ test('readers that each keep other pages are ended when these are too many', asy
 test('databases whose readers keep too much share the limit', async (t) => {
   const { server, readers } = await staggeredReaders(t, 50, 6000 * 4096)
   t.is(await readers[0]!.value('SELECT sum(generation) FROM a'), 0)
-  const [first] = await stagger(server, await filled(server, 'other'), 50, 'other')
-  t.regex(await first!.exec('SELECT 1 FROM a WHERE 0'), ended)
+  const other = await stagger(server, await filled(server, 'other'), 50, 'other')
+  t.regex(await other.readers[0]!.exec('SELECT 1 FROM a WHERE 0'), ended)
 })
 
 test('a lone reader is not ended for what images keep', async (t) => {
@@ -110,13 +112,13 @@ test('a lone reader is not ended for what images keep', async (t) => {
 
 test('those who have ended do not count against those who stay', async (t) => {
   const { server, writer, readers } = await staggeredReaders(t, 50, 2 ** 30)
-  t.true(database(server).pagesBetween > 40 * rows)
+  t.true(database(server).pagesForReaders > 40 * rows)
   for (const reader of readers.slice(0, -1)) await reader.exec('COMMIT')
   await write(writer, 5)
-  t.true(database(server).pagesBetween < 2 * rows)
+  t.true(database(server).pagesForReaders < 2 * rows)
 })
 
-test('two readers are never ended for what they keep', async (t) => {
+test('two readers are not ended for keeping a version of each page', async (t) => {
   const { writer, readers } = await staggeredReaders(t, 2, 0)
   await write(writer, 150)
   for (const [i, reader] of readers.entries()) t.is(await reader.value('SELECT sum(generation) FROM a'), i * rows)
