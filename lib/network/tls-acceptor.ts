@@ -8,7 +8,7 @@ import type tls from 'node:tls'
 import { minimumVersion, type Credentials, type Shown } from './credentials.js'
 import { nodeCrypto, nodeTls } from './openssl.js'
 import { Reputation } from './reputation.js'
-import { limitHandshakes } from './tls-limits.js'
+import { limitHandshakes, shownBytesMax } from './tls-limits.js'
 import { explain, passOnClose } from './tls.js'
 
 /** Handshakes at once, each milliseconds of the loop; more wait. */
@@ -21,8 +21,6 @@ const patienceMs = 1000
 const vainTriesMax = lanesMax
 /** All suspects pause for about five times what each one's handshake costs the loop: a signature, and to read what it shows. */
 const suspectsPauseMs = { perHandshake: 5, perKiB: 1.5 }
-/** More is padding or framing, which costs next to nothing: certificates and greeting have limits (tls-limits.ts). */
-const shownBytesMax = 48 * 1024
 /** A suspect whose certificate has been mended waits, too. Long enough for all lanes that end at once. */
 const suspectsPauseMsMax = 2000
 /** Addresses that have been welcome come before all others until together they have so many lanes: they may be proxies. */
@@ -117,8 +115,11 @@ export class TlsAcceptor {
    */
   #firstInLine(): Waiting {
     const lanes = new Map<Accepting['from'], number>()
-    for (const from of this.#busy.values()) lanes.set(from, (lanes.get(from) ?? 0) + 1)
-    const welcomeLanes = [...this.#busy.values()].filter((from) => this.hasWelcomed(from)).length
+    let welcomeLanes = 0
+    for (const from of this.#busy.values()) {
+      lanes.set(from, (lanes.get(from) ?? 0) + 1)
+      if (this.hasWelcomed(from)) welcomeLanes++
+    }
     const headStart = welcomeLanes < welcomeLanesMax ? lanesMax : 1
     const rankOf = ({ from }: Waiting): number => {
       if (this.hasWelcomed(from)) return (lanes.get(from) ?? 0) - headStart

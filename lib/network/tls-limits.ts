@@ -11,6 +11,9 @@ import { addon } from '../addon.js'
  */
 const chainBytesMax = { accepting: 32 * 1024, dialling: 100 * 1024 }
 
+/** Of a stranger's handshake OpenSSL reads its certificates, and a greeting of one record. More is padding or framing, which costs next to nothing. */
+export const shownBytesMax = chainBytesMax.accepting + 16 * 1024
+
 /** native/tls_binding.cc */
 const { limitVerification } = addon as {
   readonly limitVerification: (context: unknown, chainBytesMax: number, opensslVersion: string) => void

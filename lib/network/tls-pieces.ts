@@ -24,7 +24,10 @@ export function writeInPiecesIfTls(socket: object): void {
   }
   socket._write = (chunk: Uint8Array | string, encoding, done) =>
     chunk.length <= pieceBytes ? write(chunk, encoding, done) : writeInPieces([{ chunk, encoding }], done)
-  socket._writev = writeInPieces
+  socket._writev = (chunks, done) =>
+    chunks.reduce((bytes, { chunk }) => bytes + (chunk as Uint8Array | string).length, 0) <= pieceBytes
+      ? writev(chunks, done)
+      : writeInPieces(chunks, done)
 }
 
 function* piecesOf(chunks: Chunks): Generator<Chunks, undefined> {
