@@ -445,19 +445,16 @@ export class Handlers {
     const [head, tail] = heads as [Buffer, Buffer]
     const dump = { database, image, end: () => client.drop() }
     this.#dumps.add(dump)
-    let isOpen = true
     const close = (): void => {
-      if (!isOpen) return
-      isOpen = false
+      if (!this.#dumps.remove(dump)) return
       client.onGone = undefined
-      this.#dumps.remove(dump)
       image.close()
     }
     client.onGone = close
     const piece = Buffer.allocUnsafeSlow(Math.min(left, dumpPieceBytes))
     // One in a turn of the loop, each in the memory of the last: fresh memory for a gigabyte is work for the collector.
     const send = (): void => {
-      if (!isOpen) return
+      if (!this.#dumps.has(dump)) return
       this.#dumps.onTaken(dump)
       try {
         const length = image.read(piece)
@@ -471,7 +468,7 @@ export class Handlers {
       }
     }
     const end = (): void => {
-      if (!isOpen) return
+      if (!this.#dumps.has(dump)) return
       close()
       client.answer(tail)
     }

@@ -42,8 +42,13 @@ export class OpenDumps {
     this.#dumps.add(dump)
   }
 
-  remove(dump: OpenDump): void {
-    this.#dumps.delete(dump)
+  has(dump: OpenDump): boolean {
+    return this.#dumps.has(dump)
+  }
+
+  /** False: it was not open any more. */
+  remove(dump: OpenDump): boolean {
+    return this.#dumps.delete(dump)
   }
 
   #keptBytes({ database, image }: OpenDump): number {
