@@ -23,7 +23,7 @@ const markingMs = 100
 /** Less has left nothing worth looking for. */
 const movedBytesMin = 16 * 1024 * 1024
 /** What an idle one takes, about. */
-const connectionBytes = 150 * 1024
+const connectionBytes = 120 * 1024
 /** Quiet is a time of this length with less than so much: a daemon may write a row every second for years. */
 const quietMs = 1000
 const quietBytes = 64 * 1024
