@@ -98,6 +98,11 @@ export function diskFailed(what: string, cause: unknown): DqliteError {
 
 export const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException | null)?.code === 'ENOENT'
 
+/** For the `catch` of a removal. */
+export function unlessMissing(error: unknown): void {
+  if (!isMissing(error)) throw error
+}
+
 function systemErrorIn(error: unknown): Partial<NodeJS.ErrnoException> {
   return (error instanceof DqliteError ? error.cause : error) ?? {}
 }

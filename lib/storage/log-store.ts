@@ -9,7 +9,16 @@ import { DqliteError } from '../errors.js'
 import type { Entry, Index } from '../raft/types.js'
 import { TurnwiseCrc } from '../turnwise-crc.js'
 import { crc32 } from './addon-storage.js'
-import { type AppendWriter, type Disk, diskFailed, isMissing, readFully, readWhole, writeNew } from './disk.js'
+import {
+  type AppendWriter,
+  type Disk,
+  diskFailed,
+  isMissing,
+  readFully,
+  readWhole,
+  writeNew,
+  unlessMissing,
+} from './disk.js'
 import type { Room } from './room.js'
 import { SegmentWriter } from './segment-writer.js'
 import { type Segment, cutSegment, entryAt } from './segment.js'
@@ -340,9 +349,7 @@ export class DiskLogStore implements LogStore {
 
   async #unlinkStale(): Promise<void> {
     for (const name of this.#stale) {
-      await this.#disk.unlink(path.join(this.#dir, name)).catch((error: unknown) => {
-        if (!isMissing(error)) throw error
-      })
+      await this.#disk.unlink(path.join(this.#dir, name)).catch(unlessMissing)
     }
     if (this.#stale.length > 0) {
       await this.#disk.syncDirectory(this.#dir)

@@ -12,7 +12,7 @@
  */
 import path from 'node:path'
 import { temporaryPrefix } from '../codec/data-directory.js'
-import { type Disk, createAnew, diskFailed, isMissing, isNoRoom, tidy } from './disk.js'
+import { type Disk, createAnew, diskFailed, isNoRoom, tidy, unlessMissing } from './disk.js'
 import { Turns } from './turns.js'
 
 /** A temporary name: the next start deletes it, C dqlite's too, and has that much room to start with (disk-format §5). */
@@ -152,9 +152,7 @@ export class Room {
         let isRelieved = false
         for (const relieve of this.#relievers) isRelieved = (await relieve()) || isRelieved
         if (!isRelieved && withReserve && this.#isReserved) {
-          await this.#options.disk.unlink(this.#reservePath).catch((cause: unknown) => {
-            if (!isMissing(cause)) throw cause
-          })
+          await this.#options.disk.unlink(this.#reservePath).catch(unlessMissing)
           this.#isReserved = false
           return true
         }

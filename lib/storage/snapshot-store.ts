@@ -36,6 +36,7 @@ import {
   writeNew,
   type Disk,
   type DiskFile,
+  unlessMissing,
 } from './disk.js'
 import { Pace } from './pace.js'
 import type { Room } from './room.js'
@@ -456,23 +457,23 @@ export class DiskSnapshotStore implements SnapshotStore {
     }
   }
 
+  /** False: one has stayed. That only costs room, and is tried again the next time; a start cleans halves. */
   async #removeOld(kept: number): Promise<boolean> {
-    try {
-      while (this.#names.length > kept) {
-        const oldest = this.#names[0]!
-        const name = snapshotFileName(oldest)
-        // Metadata first: without it the content is no snapshot.
-        await this.#disk.unlink(path.join(this.#dir, snapshotMetaFileName(oldest)))
-        await this.#usedContent.put([path.join(this.#dir, name)], () => !this.#readers.has(name))
-        this.#names.shift()
-      }
-      return true
-    } catch (cause) {
-      // The snapshot is taken; what is left over costs room, and the next start cleans halves.
-      this.#names.shift()
-      this.#onWarning(diskFailed('delete an old snapshot', cause).message)
-      return false
-    }
+    const failures: unknown[] = []
+    for (const old of this.#names.slice(0, -kept))
+      await this.#remove(old).then(
+        () => this.#names.splice(this.#names.indexOf(old), 1),
+        (cause: unknown) => failures.push(cause),
+      )
+    if (failures.length > 0) this.#onWarning(diskFailed('delete an old snapshot', failures[0]).message)
+    return failures.length === 0
+  }
+
+  /** Or what is left of it. Metadata first: without it the content is no snapshot. */
+  async #remove(old: SnapshotName): Promise<void> {
+    const name = snapshotFileName(old)
+    await this.#disk.unlink(path.join(this.#dir, snapshotMetaFileName(old))).catch(unlessMissing)
+    await this.#usedContent.put([path.join(this.#dir, name)], () => !this.#readers.has(name)).catch(unlessMissing)
   }
 }
 

@@ -386,6 +386,22 @@ test('an older snapshot that cannot be deleted has made no room, and harms no st
   t.deepEqual((await open(disk)).restored.snapshot, at(3))
 })
 
+for (const call of ['unlink', 'rename'])
+  test(`old snapshots whose ${call} has failed go with a later one`, async (t) => {
+    const { disk, opened } = await withEntries(10)
+    for (const index of [2, 3]) await take(opened, index)
+    disk.fault = ({ kind, path: name }) => (kind === call && /snapshot-1-[23]-/.test(name) ? 'ENOSPC' : undefined)
+    const contents = (): string[] =>
+      snapshots(disk)
+        .flatMap((name) => /^snapshot-1-(\d+)-\d+$/.exec(name)?.[1] ?? [])
+        .sort()
+    for (const index of [4, 5, 6]) await take(opened, index)
+    t.deepEqual(contents(), ['2', '3', '5', '6'])
+    disk.fault = undefined
+    await take(opened, 7)
+    t.deepEqual([contents(), snapshots(disk).length], [['6', '7'], 4])
+  })
+
 test('an old snapshot that somebody has deleted to make room is not missed', async (t) => {
   const { disk, opened } = await withEntries(10)
   for (const index of [2, 3, 4]) await take(opened, index)
