@@ -106,8 +106,12 @@ export class Engine {
     assert(this.#databases.size === 0)
     // A virtual clock would run on while a thread writes, for as long as chance has it.
     const result = this.#native.openPageFile(dir, memoryBytesMax, this.#clock === undefined)
-    if (result !== 0)
-      throw new DqliteError('DISK_FAILED', `cannot create a file for pages in ${dir}: ${errnoName(result)}`)
+    if (result !== 0) {
+      const code = errnoName(result)
+      const remedy =
+        code === 'ENOSPC' ? '; delete a file on its file system, which may have room and no inode (df -i)' : ''
+      throw new DqliteError('DISK_FAILED', `cannot create a file for pages in ${dir}: ${code}${remedy}`)
+    }
     this.#pageOutFramesMin = framesMin
     return (this.#pageFile = new PageFile(this.#native))
   }

@@ -44,7 +44,7 @@ import {
   type NodeSeams,
 } from './node-options.js'
 import { takePossession } from './ownership.js'
-import { PageKeeper } from './page-keeper.js'
+import { PageKeeper, type KeptFile } from './page-keeper.js'
 import { RaftDriver } from './raft-driver.js'
 import { Reporter, type ReporterOptions } from './reporter.js'
 import { extensionsFromOptions, functionsFromOptions } from './sql-functions.js'
@@ -185,6 +185,7 @@ export class Node {
     const waitsForDescriptors = (): boolean => rooms !== undefined && directory?.room.isClosed === false
     try {
       const disk: Disk = options.disk ?? new NodeDisk({ waitsForDescriptors, onWarning: warn })
+      let pageFile: KeptFile | undefined
       directory = await openDataDirectory({
         dir,
         disk,
@@ -197,11 +198,12 @@ export class Node {
         retryMs: limits.diskRetryMs,
         snapshotBytesPerSecondMax: limits.snapshotBytesPerSecondMax,
         ...(seams.segmentBytes !== undefined && { segmentBytes: seams.segmentBytes }),
+        beforePreparing: () => (pageFile = openPageFile(engine, dir, limits, seams)),
         onWarning: warn,
       })
       const stateMachine = new StateMachine(engine, limits)
       stateMachine.onConfusedNames = { madeByC: warn }
-      const pages = keepPages(engine, directory, limits, seams)
+      const pages = pageFile && new PageKeeper(pageFile, directory)
       const restored = await takePossession(directory, { ...options, id, clusterId: seams.clusterId }, warn)
       if (restored.snapshot !== undefined) await restore(directory, stateMachine, pages)
       seams.onOpened?.({ directory, engine })
@@ -537,18 +539,12 @@ interface Rooms {
 }
 
 /** Undefined: all stay in memory. */
-function keepPages(
-  engine: Engine,
-  directory: OpenedDirectory,
-  limits: NodeLimits,
-  seams: NodeSeams,
-): PageKeeper | undefined {
+function openPageFile(engine: Engine, dir: string, limits: NodeLimits, seams: NodeSeams): KeptFile | undefined {
   if (limits.databaseMemoryBytesMax === nodeOptions.databaseMemoryBytesMax.default) return undefined
   const { databaseMemoryBytesMax, checkpointFrames } = limits
-  const file =
-    seams.openPageFile?.(engine, checkpointFrames) ??
-    engine.openPageFile(directory.dir, databaseMemoryBytesMax, checkpointFrames)
-  return new PageKeeper(file, directory)
+  return (
+    seams.openPageFile?.(engine, checkpointFrames) ?? engine.openPageFile(dir, databaseMemoryBytesMax, checkpointFrames)
+  )
 }
 
 async function restore(directory: OpenedDirectory, stateMachine: StateMachine, pages?: PageKeeper): Promise<void> {

@@ -41,6 +41,8 @@ export interface OpenOptions {
   readonly retryMs?: number
   /** Of snapshots, while they are written. Default: no limit. */
   readonly snapshotBytesPerSecondMax?: number
+  /** Once temporary files are gone, and before spare segments and the reserve take what is free: for a file that no start can do without. */
+  readonly beforePreparing?: () => void
   readonly trace?: (text: string) => void
   readonly onWarning?: (text: string) => void
 }
@@ -137,6 +139,7 @@ export async function openDataDirectory(options: OpenOptions): Promise<OpenedDir
       throw diskFailed(`write to ${dir}`, cause)
     })
     trace(`entries up to ${findings.next - 1}, term ${findings.metadata.term}; log written by ${device.method}`)
+    options.beforePreparing?.()
     return openStores({ options, disk, device, lock, findings, cluster, warnings, onWarning })
   } catch (error) {
     await device?.close()

@@ -22,6 +22,7 @@ import { freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { surveyCluster } from '../../lib/cli/survey.js'
 import { Client } from '../../lib/client/client.js'
 import { DqliteError } from '../../lib/errors.js'
+import { reserveFileName } from '../../lib/storage/room.js'
 import { allSee, freeAddresses, openApp, quick } from '../app/support.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
@@ -102,8 +103,12 @@ class Disk {
     execFileSync('mount', ['-o', `remount,nr_inodes=${count}`, this.dir], { stdio: 'pipe' })
   }
 
-  free(): void {
+  freeNames(): void {
     this.#limitNames(1000)
+  }
+
+  free(): void {
+    this.freeNames()
     rmSync(this.#ballast)
   }
 
@@ -270,6 +275,24 @@ async function loneMember(t: ExecutionContext, more: readonly string[] = []) {
   t.teardown(() => client.close({ timeoutMs: 1 }))
   return { disk, start, client }
 }
+
+mounted(
+  'where no name is free, the file of the pages gets that of the reserve; without one the start says so',
+  async (t) => {
+    const { disk, start, client } = await loneMember(t, ['--set', `databaseMemoryBytesMax=${MiB}`])
+    const reserve = path.join(disk.dir, 'data', reserveFileName)
+    const first = await start()
+    await client.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)')
+    await first.stop()
+    disk.fillNames()
+    await t.throwsAsync(start(), { message: /cannot create a file for pages .* \(df -i\)/ })
+    disk.freeNames()
+    writeFileSync(reserve, '') // as a kill leaves it
+    disk.fillNames()
+    await start()
+    t.deepEqual(await rows(client), [1])
+  },
+)
 
 mounted('a voter that was left alone in its last term serves reads where no block is free', async (t) => {
   const { disk, start, client } = await loneMember(t)
