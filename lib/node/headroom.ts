@@ -35,7 +35,7 @@ export class Headroom {
   /** At the last measurement; and what the log could then grow by, beside a snapshot. */
   #databaseBytes = 0
   #slackBytes = Infinity
-  /** `#takenBytes` at which no slack may be left. */
+  /** `takenBytes` at which no slack may be left. */
   #takenBytesMax = Infinity
   #isWritingSnapshot = false
   /** Pauses that end with so many free bytes. */
@@ -65,13 +65,13 @@ export class Headroom {
   }
 
   /** Of all entries since the start, applied or not. */
-  get #takenBytes(): number {
+  get takenBytes(): number {
     return this.#appliedBytes + this.#backlog.unappliedBytes
   }
 
   /** So many more bytes of entries leave the room of a snapshot. */
   fits(bytes: number): boolean {
-    return this.#takenBytes + bytes <= this.#takenBytesMax
+    return this.takenBytes + bytes <= this.#takenBytesMax
   }
 
   /** A snapshot is due after so much log: room is short, and the log has had half of what there was for it. */
@@ -135,7 +135,7 @@ export class Headroom {
   /** Renews what `fits`, and returns the slack. */
   async #look(databaseBytes: number): Promise<number> {
     const { unappliedBytes, unpersistedBytes } = this.#backlog
-    const takenBytes = this.#takenBytes
+    const takenBytes = this.takenBytes
     const formerBytes = this.#isWritingSnapshot ? this.#takenBytesMax : -Infinity
     const neededBytes = this.neededBytes(databaseBytes)
     const freeBytes = await this.#directory.freeBytes()

@@ -16,6 +16,7 @@ export class PageKeeper {
   readonly #file: KeptFile
   readonly #room: OpenedDirectory['room']
   readonly #dir: string
+  #waiters = 0
 
   constructor(file: KeptFile, { room, dir }: Pick<OpenedDirectory, 'room' | 'dir'>) {
     this.#file = file
@@ -50,10 +51,19 @@ export class PageKeeper {
     return (this.#room.isFull || this.#file.state.lacksRoom) && this.#file.excessBytes > excessBytesMax
   }
 
+  /** Entries or a snapshot wait until the disk is not full. They may go on doing so when it overflows no more. */
+  get awaitsRoom(): boolean {
+    return this.#waiters > 0
+  }
+
   /** Or the directory is closed. Rejects with the file's failure. Ask again. */
   async whenRoom(): Promise<void> {
     this.#check()
-    await (this.#isOutOfRoom ? this.#room.whenNotFull() : this.#file.backlog())
+    if (this.#isOutOfRoom) {
+      this.#waiters++
+      await this.#room.whenNotFull()
+      this.#waiters--
+    } else await this.#file.backlog()
     this.#check()
   }
 

@@ -15,7 +15,7 @@ import { SnapshotGivenUp, type ReceivedSnapshot } from '../storage/snapshot-stor
 import type { DiskHealth } from './disk-health.js'
 import { Headroom } from './headroom.js'
 import type { PageKeeper } from './page-keeper.js'
-import { ReturningRoom } from './returning-room.js'
+import { ReturningRoom, stepPauseMsMax } from './returning-room.js'
 import type { StateMachine } from './state-machine.js'
 
 /**
@@ -38,8 +38,16 @@ const catchUpFactor = 2
 const shrinkingBytesMin = 32 * 1024 * 1024
 const shrinkLookPauseMs = 1000
 
+/**
+ * Of leaders, being written at once: those of former leaders end only at their timeout. On a disk that hangs each try of a leader would
+ * add one, with a file and a thread. More are given up unread.
+ */
+const arrivingSnapshotsMax = 3
+
 const ifNoRoomComes =
   'If this repeats, free some; failing that, and if the other members are well, remove this one, and add it with a new id and an empty directory'
+
+const inMiB = (bytes: number): number => Math.ceil(bytes / 2 ** 20)
 
 /** All is as before the snapshot; any other error ends the node. */
 const isHarmless = (error: unknown): error is Error => isNoRoom(error) || error instanceof SnapshotGivenUp
@@ -103,6 +111,7 @@ export class SnapshotKeeper {
   /** At the newest one. */
   #databaseBytes: number
   #shrinkLookAtMs = -Infinity
+  #arriving = 0
   #received: ReceivedSnapshot | undefined
   /** A peer may send what cannot be stored as fast as it likes. */
   readonly #notStoredWarning = new Seldom()
@@ -118,8 +127,21 @@ export class SnapshotKeeper {
     this.#lastIndex = options.newest?.last.index ?? 0
     this.#growth = this.#drawGrowth()
     void this.#headroom.measure() // a leader may send much before any of it is applied
-    const returning = new ReturningRoom(options.directory)
-    options.directory.room.addPreparer(async () => !(await returning.isComing(this.#owedBytes)))
+    this.#keepReturningRoom()
+  }
+
+  #keepReturningRoom(): void {
+    const { directory, pages, clock, onWarning } = this.#options
+    const onSteps = (missingBytes: number): void =>
+      onWarning(
+        `room is kept for a snapshot in ${directory.dir}, as the last that came has gone to the log: free ${inMiB(missingBytes)} MiB more. ` +
+          `Writers get what there is after ${stepPauseMsMax} ms in which no more comes, or after a restart`,
+      )
+    const returning = new ReturningRoom({ directory, log: this.#headroom, clock, onSteps })
+    // Pages that wait for room hold up every read.
+    directory.room.addPreparer(
+      async () => !(await returning.isComing(pages?.awaitsRoom === true ? 0 : this.#owedBytes)),
+    )
   }
 
   #drawGrowth(): number {
@@ -321,7 +343,7 @@ export class SnapshotKeeper {
     onWarning(
       `a snapshot of ${this.#contentBytes} bytes ${fate} in ${directory.dir}, so the log is not cut: ` +
         `${error.message}; the next attempt comes within ${pauseMs} ms` +
-        (isFull(error) ? `. Free ${Math.ceil(this.#owedBytes / 2 ** 20)} MiB at once: less may go to the log` : ''),
+        (isFull(error) ? `. Free ${inMiB(this.#owedBytes)} MiB at once: less may go to the log` : ''),
     )
   }
 
@@ -407,14 +429,16 @@ export class SnapshotKeeper {
     const { directory, disk, clock, isRunning, raft, onWarning } = this.#options
     // It would take the room that the pages of its twin wait for.
     const isKnown = snapshot.last.index <= (raft.installingSnapshot?.last.index ?? 0)
-    if (!isRunning() || isKnown || this.#received !== undefined || disk.refusesSnapshots(clock())) {
+    const isBusy = this.#received !== undefined || this.#arriving >= arrivingSnapshotsMax
+    if (!isRunning() || isKnown || isBusy || disk.refusesSnapshots(clock())) {
       // Given up unread; the leader tries again.
       await content[Symbol.asyncIterator]().return?.()
       return
     }
     let received: ReceivedSnapshot
     try {
-      received = await directory.snapshots.receive(snapshot, contentBytes, content)
+      this.#arriving++
+      received = await directory.snapshots.receive(snapshot, contentBytes, content).finally(() => this.#arriving--)
     } catch (error) {
       // It may not have been begun to read: then nothing else of this leader would be.
       await content[Symbol.asyncIterator]().return?.()
@@ -482,6 +506,7 @@ export class SnapshotKeeper {
     this.#lastIndex = index
     this.#contentBytes = this.#databaseBytes = stored.contentBytes
     this.#bytesSince = 0
+    this.#isOwed = false
     void this.#headroom.measure()
     return true
   }

@@ -261,7 +261,7 @@ test('on a full disk only so many pages stay in memory: then entries and snapsho
     }
   })()
   await settled()
-  t.is(written, 64)
+  t.deepEqual([written, pages.awaitsRoom], [64, true])
   await t.throwsAsync(pages.paced(content(), { waits: false }).next(), {
     code: 'DISK_FAILED',
     message: /no room .* raise databaseMemoryBytesMax/,
@@ -289,6 +289,7 @@ test('on a full disk only so many pages stay in memory: then entries and snapsho
   hasRoom = true
   await restoring
   await until(() => applied.length === 2)
+  t.false(pages.awaitsRoom)
   await until(() => engine.database('app').pagesOnDisk === 1)
   restore.abort()
 })

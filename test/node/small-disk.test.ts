@@ -463,6 +463,66 @@ for (const size of [1, 3])
     },
   )
 
+for (const size of [1, 3])
+  test.serial(`room that comes back to ${size} in steps goes to writers once, and then to a snapshot`, async (t) => {
+    const cluster = new VirtualCluster()
+    await cluster.run(async () => {
+      const { load, free, texts } = await filledByLog(cluster, size)
+      for (let step = 0; step < 6; step++) {
+        free(400 * KiB)
+        await load(30)
+      }
+      t.is(await load(60), 0)
+      t.is(texts.filter((text) => /^room is kept for a snapshot .* free \d MiB more/.test(text)).length, size)
+    })
+  })
+
+test.serial('writers that have used up what they got get more after five minutes, for a DELETE', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { nodes, load, free } = await filledByLog(cluster, 1)
+    free(400 * KiB)
+    await load(30)
+    free(400 * KiB)
+    await cluster.world.run(280_000)
+    t.is(nodes[0]!.status.disk, 'full')
+    await cluster.world.run(40_000)
+    t.is(nodes[0]!.status.disk, 'good')
+    t.is(nodes[0]!.metrics().snapshotsTaken, 0)
+  })
+})
+
+test.serial('they do not wait so long if they had got that more than five minutes ago', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { nodes, load, free } = await filledByLog(cluster, 1)
+    free(400 * KiB)
+    await load(30)
+    await cluster.world.run(300_000)
+    t.is(nodes[0]!.status.disk, 'full')
+    free(400 * KiB)
+    await cluster.world.run(10_000)
+    t.is(nodes[0]!.status.disk, 'good')
+  })
+})
+
+test.serial("nor if the room that they got has gone to another's files", async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { nodes, disks, load, free, untilFull } = await filledByLog(cluster, 1)
+    free(800 * KiB)
+    await cluster.world.run(10_000)
+    const { platters } = disks[0]!
+    const { capacityBytes } = platters
+    platters.capacityBytes = platters.usedBytes
+    await untilFull()
+    platters.capacityBytes = capacityBytes
+    await cluster.world.run(10_000)
+    t.is(await load(1), 0)
+    t.is(nodes[0]!.metrics().snapshotsTaken, 0)
+  })
+})
+
 for (const [what, bytesAt] of [
   ['no more comes but a trickle', () => KiB],
   ['a file comes and goes', (second: number) => (second % 2 === 0 ? -20 : 20) * KiB],

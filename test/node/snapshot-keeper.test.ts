@@ -173,6 +173,39 @@ test.serial("a leader's is installed when old connections are closed and our own
   t.deepEqual((await did()).slice(0, 2), ['drop speculative', 'install 40'])
 })
 
+test.serial('a disk that hangs is given only so many of them at once', async (t) => {
+  const { arrive, hold, did } = keeping(t)
+  const ends = [30, 31, 32].map((index) => hold(`receive ${index}`))
+  for (const index of [30, 31, 32, 33]) void arrive(snapshotAt(index))
+  t.deepEqual(await did(), ['receive 30', 'receive 31', 'receive 32', 'give up 33'])
+  ends[0]!(new Error('the connection has ended'))
+  await did()
+  await arrive(snapshotAt(34))
+  t.deepEqual(await did(), ['receive 34'])
+})
+
+for (const reason of ['pages wait for it', "a leader's has been installed"])
+  test.serial(`room is not kept for one that found none, once ${reason}`, async (t) => {
+    const pages = { awaitsRoom: false, look: () => undefined, paced: (content: unknown) => content }
+    const node = driven(t, { snapshotThreshold: 4 }, 'lease', pages as unknown as PageKeeper)
+    const { arrive, hand, hold, did, directory } = node
+    const end = hold('take 10')
+    hand({ committed: [commandEntry(10, 64)] })
+    await did()
+    end(noRoom)
+    await did()
+    directory.freeBytes = async () => 1
+    const [isPrepared] = directory.room.preparers
+    t.false(await isPrepared!())
+    if (reason === 'pages wait for it') pages.awaitsRoom = true
+    else {
+      await arrive(snapshotAt(30))
+      hand({ snapshot: snapshotAt(30) })
+      await did()
+    }
+    t.true(await isPrepared!())
+  })
+
 test.serial(
   "a leader's whose pages find no room is neither restored nor acknowledged until there is some",
   async (t) => {

@@ -82,7 +82,8 @@ export function driven(
     remembered: () => work('remembered'),
     room: {
       isFull: startsFull,
-      addPreparer: () => undefined,
+      preparers: [] as (() => Promise<boolean>)[],
+      addPreparer: (prepare: () => Promise<boolean>): void => void directory.room.preparers.push(prepare),
       sweep: async () => undefined,
       onChange: undefined as (() => void) | undefined,
       close: () => Promise.resolve(),
