@@ -131,13 +131,17 @@ export class SnapshotKeeper {
   }
 
   #keepReturningRoom(): void {
-    const { directory, pages, clock, onWarning } = this.#options
-    const onSteps = (missingBytes: number): void =>
-      onWarning(
-        `room is kept for a snapshot in ${directory.dir}, as the last that came has gone to the log: free ${inMiB(missingBytes)} MiB more. ` +
-          `Writers get what there is after ${stepPauseMsMax} ms in which no more comes, or after a restart`,
-      )
-    const returning = new ReturningRoom({ directory, log: this.#headroom, clock, onSteps })
+    const { directory, pages, disk, raft, clock, onWarning } = this.#options
+    const warning = new Seldom()
+    const onStep = (missingBytes: number): void => {
+      disk.takePause.end() // databases that compress well may fit already
+      if (warning.isDue(clock()))
+        onWarning(
+          `room is kept for a snapshot in ${directory.dir}, as the last that came has gone to the log: free up to ${inMiB(missingBytes)} MiB more. ` +
+            `Writers get what there is after ${stepPauseMsMax} ms in which no more comes, or after a restart`,
+        )
+    }
+    const returning = new ReturningRoom({ directory, log: this.#headroom, raft, clock, onStep })
     // Pages that wait for room hold up every read.
     directory.room.addPreparer(
       async () => !(await returning.isComing(pages?.awaitsRoom === true ? 0 : this.#owedBytes)),

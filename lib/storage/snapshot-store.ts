@@ -99,7 +99,7 @@ export interface SnapshotStore {
   ): Promise<ReceivedSnapshot>
   /** Somebody waits for what is being written: its rate is not limited any more. */
   hurry(): void
-  /** Frees all but the newest, at once. False: there is no other, or that has failed. Never rejects. */
+  /** Frees all but the newest, at once. False: there is no other, or none could be deleted. Never rejects. */
   dropOlder(): Promise<boolean>
 }
 
@@ -294,10 +294,11 @@ export class DiskSnapshotStore implements SnapshotStore {
 
   dropOlder(): Promise<boolean> {
     return this.#turns.take(async () => {
-      if (this.#names.length < 2) return false
-      const isRemoved = await this.#removeOld(1)
+      const count = this.#names.length
+      if (count < 2) return false
+      await this.#removeOld(1)
       await this.#usedContent.giveUp()
-      return isRemoved
+      return this.#names.length < count
     })
   }
 
@@ -457,8 +458,8 @@ export class DiskSnapshotStore implements SnapshotStore {
     }
   }
 
-  /** False: one has stayed. That only costs room, and is tried again the next time; a start cleans halves. */
-  async #removeOld(kept: number): Promise<boolean> {
+  /** One that stays only costs room, and is tried again the next time; a start cleans halves. */
+  async #removeOld(kept: number): Promise<void> {
     const failures: unknown[] = []
     for (const old of this.#names.slice(0, -kept))
       await this.#remove(old).then(
@@ -466,7 +467,6 @@ export class DiskSnapshotStore implements SnapshotStore {
         (cause: unknown) => failures.push(cause),
       )
     if (failures.length > 0) this.#onWarning(diskFailed('delete an old snapshot', failures[0]).message)
-    return failures.length === 0
   }
 
   /** Or what is left of it. Metadata first: without it the content is no snapshot. */

@@ -435,9 +435,10 @@ test.serial('what the warning asks for is enough for a disk that the log has fil
 })
 
 /** The log has filled it, and a snapshot of 1 MiB has found no room. */
-async function filledByLog(cluster: VirtualCluster, size: number) {
+async function filledByLog(cluster: VirtualCluster, size: number, { zeroBytes = 0 } = {}) {
   const setting = await started(cluster, size, 60)
   await setting.write(60)
+  if (zeroBytes > 0) await cluster.do(() => setting.client.exec('INSERT INTO t VALUES (-1, zeroblob(?))', [zeroBytes]))
   for (const { platters } of setting.disks) platters.capacityBytes = platters.usedBytes + 500 * KiB
   await setting.load(20)
   const free = (bytes: number): void => {
@@ -473,7 +474,7 @@ for (const size of [1, 3])
         await load(30)
       }
       t.is(await load(60), 0)
-      t.is(texts.filter((text) => /^room is kept for a snapshot .* free \d MiB more/.test(text)).length, size)
+      t.true(texts.some((text) => /^room is kept for a snapshot .* free up to \d MiB more/.test(text)))
     })
   })
 
@@ -492,34 +493,53 @@ test.serial('writers that have used up what they got get more after five minutes
   })
 })
 
-test.serial('they do not wait so long if they had got that more than five minutes ago', async (t) => {
+test.serial('a step is enough with which a snapshot fits that compresses well', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
-    const { nodes, load, free } = await filledByLog(cluster, 1)
+    const { nodes, load, free } = await filledByLog(cluster, 1, { zeroBytes: 4000 * KiB })
     free(400 * KiB)
     await load(30)
-    await cluster.world.run(300_000)
-    t.is(nodes[0]!.status.disk, 'full')
     free(400 * KiB)
+    await cluster.world.run(140_000)
+    t.is(nodes[0]!.status.disk, 'full')
+    free(1500 * KiB)
     await cluster.world.run(10_000)
-    t.is(nodes[0]!.status.disk, 'good')
+    t.is(await load(1), 0)
   })
 })
 
-test.serial("nor if the room that they got has gone to another's files", async (t) => {
+test.serial('a new leader does not wait for the next step of a follower that it needs', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
-    const { nodes, disks, load, free, untilFull } = await filledByLog(cluster, 1)
-    free(800 * KiB)
+    const limits = {
+      snapshotThreshold: 4,
+      snapshotTrailing: 4,
+      snapshotLogBytesMin: 1024 * KiB,
+      snapshotLogBytesMax: 1024 * KiB,
+    }
+    const { nodes, disks, client, texts, write, load } = await started(cluster, 3, 60, limits)
+    await write(60)
+    const { platters } = disks[2]!
+    const fill = async (bytes: number): Promise<void> => {
+      platters.capacityBytes = platters.usedBytes + bytes
+      await cluster.world.run(10_000)
+      while (nodes[2]!.status.disk !== 'full') await load(1)
+      await load(1)
+    }
+    await fill(500 * KiB)
+    await fill(600 * KiB)
+    platters.capacityBytes += 600 * KiB
     await cluster.world.run(10_000)
-    const { platters } = disks[0]!
-    const { capacityBytes } = platters
-    platters.capacityBytes = platters.usedBytes
-    await untilFull()
-    platters.capacityBytes = capacityBytes
-    await cluster.world.run(10_000)
-    t.is(await load(1), 0)
-    t.is(nodes[0]!.metrics().snapshotsTaken, 0)
+    t.true(texts.some((text) => text.startsWith('room is kept')))
+    // Only a leader's snapshot brings it up now, which is far smaller than its own.
+    await cluster.do(async () => {
+      for (const sql of ['DELETE FROM t WHERE a > 0', 'VACUUM']) await client.exec(sql)
+      for (let i = 0; i < 150; i++) await client.exec(rewrite)
+    })
+    t.is(nodes[2]!.status.disk, 'full')
+    await cluster.do(() => nodes[0]!.close())
+    await cluster.world.run(30_000)
+    t.deepEqual(await cluster.do(() => client.query('SELECT count(*) n FROM t')), [{ n: 1 }])
   })
 })
 

@@ -397,6 +397,7 @@ for (const call of ['unlink', 'rename'])
         .sort()
     for (const index of [4, 5, 6]) await take(opened, index)
     t.deepEqual(contents(), ['2', '3', '5', '6'])
+    t.deepEqual([await opened.snapshots.dropOlder(), contents()], [true, ['2', '3', '6']])
     disk.fault = undefined
     await take(opened, 7)
     t.deepEqual([contents(), snapshots(disk).length], [['6', '7'], 4])
