@@ -458,7 +458,7 @@ export class SnapshotKeeper {
       return
     }
     if (!isRunning() || this.#hasReceived()) {
-      await this.#discard(received)
+      await received.discard()
       return
     }
     this.#received = received
@@ -467,7 +467,7 @@ export class SnapshotKeeper {
     const { last } = received.description
     if (this.#received === received && (wanted?.index !== last.index || wanted.term !== last.term)) {
       this.#received = undefined
-      await this.#discard(received)
+      await received.discard()
     }
   }
 
@@ -523,11 +523,6 @@ export class SnapshotKeeper {
   /** Waits for one that is being taken, and drops one that nobody asks for any more. */
   async close(): Promise<void> {
     await this.#settle()
-    if (this.#received !== undefined) await this.#discard(this.#received)
-  }
-
-  /** A file that stays harms nobody, and the next start removes it. */
-  #discard(received: ReceivedSnapshot): Promise<void> {
-    return received.discard().catch((error: Error) => this.#options.onWarning(error.message))
+    if (this.#received !== undefined) await this.#received.discard()
   }
 }

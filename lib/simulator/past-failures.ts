@@ -149,7 +149,7 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
     {
       run: { seed: 710462, damage: true, brief: true, without: readers },
       found: 'an error of the disk while an unwanted snapshot was deleted came out as an internal error',
-      pinnedBy: 'snapshot-keeper.test.ts',
+      pinnedBy: 'leftovers.test.ts',
     },
     {
       run: { seed: 99900369, damage: true, without: readers },

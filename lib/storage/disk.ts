@@ -217,7 +217,9 @@ export async function writeNew(disk: Disk, dir: string, name: string, pieces: re
     await file.close()
     await disk.rename(temporary, path.join(dir, name))
   } catch (error) {
-    await abandon(disk, file, temporary)
+    // What fails here too is left for the next start to clean.
+    await Promise.allSettled([file.close()])
+    await Promise.allSettled([disk.unlink(temporary)])
     throw error
   }
   await disk.syncDirectory(dir)
@@ -233,12 +235,6 @@ export async function tidy(what: string, step: Promise<void>, onWarning: (text: 
   } catch (cause) {
     if (!isMissing(cause)) onWarning(diskFailed(what, cause).message)
   }
-}
-
-/** Removes a temporary file after a failure. What fails here too is left for the next start to clean. */
-export async function abandon(disk: Disk, file: DiskFile, temporary: string): Promise<void> {
-  await Promise.allSettled([file.close()])
-  await Promise.allSettled([disk.unlink(temporary)])
 }
 
 // ---------------------------------------------------------------------------------------------------- NodeDisk

@@ -102,7 +102,12 @@ export class DiskLogStore implements LogStore {
     this.#lastIndex = options.next - 1
     this.#segmentBytes = options.segmentBytes
     this.#room = options.room
-    this.#usedSegments = new UsedFiles({ ...options, kind: 'old-segment', filesMax: usedSegmentsMax })
+    this.#usedSegments = new UsedFiles({
+      ...options,
+      leftovers: options.room.leftovers,
+      kind: 'old-segment',
+      filesMax: usedSegmentsMax,
+    })
     this.#room.addSweeper(() => this.#usedSegments.giveUp())
     this.#writer = new SegmentWriter({
       ...options,

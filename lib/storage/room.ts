@@ -13,10 +13,14 @@
 import path from 'node:path'
 import { temporaryPrefix } from '../codec/data-directory.js'
 import { type Disk, createAnew, diskFailed, isNoRoom, tidy, unlessMissing } from './disk.js'
+import { Leftovers } from './leftovers.js'
 import { Turns } from './turns.js'
 
 /** A temporary name: the next start deletes it, C dqlite's too, and has that much room to start with (disk-format §5). */
 export const reserveFileName = `${temporaryPrefix}reserve`
+
+/** After a failure for another reason than room. */
+const reserveAgainMs = 60_000
 
 export interface RoomOptions {
   readonly disk: Disk
@@ -28,6 +32,7 @@ export interface RoomOptions {
 }
 
 export class Room {
+  readonly leftovers: Leftovers
   readonly #options: RoomOptions
   readonly #reservePath: string
   /** Delete files that nobody misses; true if there were any. */
@@ -43,6 +48,10 @@ export class Room {
   #isFull = false
   #isClosed = false
   #isLooking = false
+  /** Since the last look began: what that has found prepared may be missing again. */
+  #hasLackedRoom = false
+  /** Stays set after the first failure, which is the one that is told. */
+  #reserveTimer: NodeJS.Timeout | undefined
   #timer: NodeJS.Timeout | undefined
   /** The reserve and the relief, one after the other. */
   readonly #turns = new Turns()
@@ -57,6 +66,8 @@ export class Room {
   constructor(options: RoomOptions) {
     this.#options = options
     this.#reservePath = path.join(options.dir, reserveFileName)
+    this.leftovers = new Leftovers(options)
+    this.addSweeper(() => this.leftovers.sweep())
   }
 
   /** True: nothing new can be prepared. What was prepared before, and the reserve, serve what must be written. */
@@ -167,6 +178,7 @@ export class Room {
 
   declareFull(what: string): void {
     if (this.#isClosed) return
+    this.#hasLackedRoom = true
     if (!this.#isFull) {
       this.#isFull = true
       const { dir, retryMs, onWarning } = this.#options
@@ -187,11 +199,13 @@ export class Room {
     if (this.#isClosed) return
     this.#isClosed = true
     clearTimeout(this.#timer)
+    clearTimeout(this.#reserveTimer)
     this.#wake()
     // Who waits for them learns that there is none.
     if (this.#isFull) for (const prepare of this.#preparers) await prepare()
     await this.#turns.take(async () => {
       const { disk, onWarning } = this.#options
+      await this.leftovers.close()
       if (this.#isReserved && !this.#isFull)
         await tidy(`remove ${this.#reservePath}`, disk.unlink(this.#reservePath), onWarning)
     })
@@ -199,11 +213,12 @@ export class Room {
 
   readonly #onTimer = (): void => {
     this.#isLooking = true
+    this.#hasLackedRoom = false
     void this.#retry().then((hasAll) => {
       this.#isLooking = false
       this.#timer = undefined
       if (this.#isClosed) return
-      if (hasAll) {
+      if (hasAll && !this.#hasLackedRoom) {
         this.#isFull = false
         this.#options.onWarning(`there is room again in ${this.#options.dir}: this node takes writes again`)
         this.onChange?.()
@@ -247,8 +262,17 @@ export class Room {
         this.declareFull(`set ${reserveBytes} bytes aside`)
         return false
       }
-      onWarning(diskFailed(`set ${reserveBytes} bytes aside`, cause).message)
+      if (this.#reserveTimer === undefined) onWarning(diskFailed(`set ${reserveBytes} bytes aside`, cause).message)
+      this.#reserveLater()
       return true
     }
+  }
+
+  #reserveLater(): void {
+    clearTimeout(this.#reserveTimer)
+    if (this.#isClosed) return
+    // A full disk has its own looks, and others come first there.
+    this.#reserveTimer = setTimeout(() => this.#isFull || this.start(), reserveAgainMs)
+    this.#reserveTimer.unref()
   }
 }

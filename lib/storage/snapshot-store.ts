@@ -23,7 +23,6 @@ import type { SnapshotDescription } from '../raft/types.js'
 import { crc32, storageAddon } from './addon-storage.js'
 import { newerFormat } from './advice.js'
 import {
-  abandon,
   diskFailed,
   isFull,
   isMissing,
@@ -68,6 +67,7 @@ export interface ReceivedSnapshot {
   readonly description: SnapshotDescription
   /** Makes it the newest one. The caller then resets the log to the entry after it. */
   install(): Promise<void>
+  /** Never rejects. */
   discard(): Promise<void>
 }
 
@@ -156,6 +156,7 @@ export class DiskSnapshotStore implements SnapshotStore {
   /** Writers of snapshots, one after the other. */
   readonly #turns = new Turns()
   #written = 0
+  #failedTimestampMs = -Infinity
   /** Snapshots of our own that are being written; and how often they were to make room for the log. */
   readonly #taking = new Set<Promise<unknown>>()
   #yields = 0
@@ -169,7 +170,12 @@ export class DiskSnapshotStore implements SnapshotStore {
   readonly #readers = new Map<string, number>()
 
   constructor(options: SnapshotStoreOptions) {
-    this.#usedContent = new UsedFiles({ ...options, kind: 'old-snapshot', filesMax: 1 })
+    this.#usedContent = new UsedFiles({
+      ...options,
+      leftovers: options.room.leftovers,
+      kind: 'old-snapshot',
+      filesMax: 1,
+    })
     this.#disk = options.disk
     this.#dir = options.dir
     this.#log = options.log
@@ -244,10 +250,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     return {
       description,
       install: () => this.#install(description, contentBytes, temporary),
-      discard: () =>
-        this.#disk.unlink(temporary).catch((cause: unknown) => {
-          throw diskFailed(`delete ${path.basename(temporary)}`, cause)
-        }),
+      discard: () => this.#room.leftovers.discard(temporary),
     }
   }
 
@@ -256,7 +259,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     const newestTerm = this.#names.at(-1)?.term ?? 0
     if (term >= newestTerm) return this.#publish(description, contentBytes, temporary)
     // The entry of a recovery has term 1 (disk-format §5). A start would take a snapshot that ends with it for an old one.
-    await Promise.allSettled([this.#disk.unlink(temporary)])
+    await this.#room.leftovers.discard(temporary)
     throw new SnapshotGivenUp('MALFORMED', `it ends in term ${term}, and an earlier one here in term ${newestTerm}`)
   }
 
@@ -329,7 +332,8 @@ export class DiskSnapshotStore implements SnapshotStore {
     const temporary = path.join(this.#dir, `${temporaryPrefix}snapshot-content-${++this.#written}`)
     const used = this.#usedContent.take()
     const isUsed = used !== undefined && (await this.#claim(used, temporary))
-    const file = await this.#disk.open(temporary, isUsed ? 'write' : 'create').catch((cause: unknown) => {
+    const file = await this.#disk.open(temporary, isUsed ? 'write' : 'create').catch(async (cause: unknown) => {
+      if (isUsed) await this.#room.leftovers.discard(temporary)
       throw diskFailed('create a snapshot', cause)
     })
     try {
@@ -388,7 +392,8 @@ export class DiskSnapshotStore implements SnapshotStore {
         throw contentFailed(cause)
       }
     } catch (error) {
-      await abandon(this.#disk, file, temporary)
+      await Promise.allSettled([file.close()])
+      await this.#room.leftovers.discard(temporary)
       throw isNoMemory(error) ? new SnapshotGivenUp('DISK_FAILED', 'no memory to write a snapshot') : error
     }
     return temporary
@@ -401,7 +406,7 @@ export class DiskSnapshotStore implements SnapshotStore {
       return true
     } catch (cause) {
       if (isMissing(cause)) return false
-      await Promise.allSettled([this.#disk.unlink(used)])
+      await this.#room.leftovers.discard(used)
       throw diskFailed('create a snapshot', cause)
     }
   }
@@ -419,7 +424,8 @@ export class DiskSnapshotStore implements SnapshotStore {
     return this.#turns.take(async () => {
       const { index, term } = description.last
       const before = this.#names.at(-1)
-      let timestampMs = this.#disk.monotonicMs()
+      // Never the name of one that has failed, which may yet be deleted.
+      let timestampMs = Math.max(this.#disk.monotonicMs(), this.#failedTimestampMs + 1)
       // The clock starts again with the machine; what must be the newest is named so.
       if (before !== undefined && before.term === term && before.index === index)
         timestampMs = Math.max(timestampMs, before.timestampMs + 1)
@@ -435,10 +441,13 @@ export class DiskSnapshotStore implements SnapshotStore {
         await this.#disk.rename(waiting, content)
         await this.#disk.syncDirectory(this.#dir)
       } catch (cause) {
+        this.#failedTimestampMs = timestampMs
         // Back the way it came, from wherever it is by now: either half alone would look like the rest of something lost.
         await Promise.allSettled([this.#disk.rename(content, waiting)])
-        await this.#removeInOrder([content, path.join(this.#dir, snapshotMetaFileName(name)), waiting])
-        await Promise.allSettled([this.#disk.unlink(temporary)])
+        const meta = snapshotMetaFileName(name)
+        await this.#room.leftovers.discard(content, path.join(this.#dir, meta), waiting)
+        for (const file of [temporary, path.join(this.#dir, temporaryPrefix + meta)])
+          await this.#room.leftovers.discard(file)
         const error = diskFailed(`write ${snapshotFileName(name)}`, cause)
         // Somebody has made room with a temporary file. Should it be the whole directory, the next one cannot be created.
         throw isMissing(cause) ? new SnapshotGivenUp(error.code, error.message, { cause }) : error
@@ -447,15 +456,6 @@ export class DiskSnapshotStore implements SnapshotStore {
       this.#newest = { name, description, contentBytes }
       await this.#removeOld(snapshotsKept)
     })
-  }
-
-  /** After a failure, which is the one to tell. Each stays as long as the one before it does. */
-  async #removeInOrder(files: readonly string[]): Promise<void> {
-    for (const [i, file] of files.entries()) {
-      if (i > 0) await Promise.allSettled([this.#disk.syncDirectory(this.#dir)])
-      const isGone = await this.#disk.unlink(file).then(() => true, isMissing)
-      if (!isGone) return
-    }
   }
 
   /** One that stays only costs room, and is tried again the next time; a start cleans halves. */

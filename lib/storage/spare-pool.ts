@@ -186,11 +186,11 @@ export class SparePool {
       await Promise.allSettled([file?.close()])
       // Somebody has made room with it.
       if (isMissing(error)) return undefined
-      await Promise.allSettled([this.#disk.unlink(used)])
+      await this.#room.leftovers.discard(used)
       throw error
     }
     await file.close()
-    await this.#disk.unlink(used)
+    await this.#room.leftovers.discard(used)
     return undefined
   }
 

@@ -9,6 +9,7 @@
 import path from 'node:path'
 import { temporaryPrefix } from '../codec/data-directory.js'
 import { type Disk, diskFailed, isMissing } from './disk.js'
+import type { Leftovers } from './leftovers.js'
 
 /** As many files as lay here all this time were not needed: whoever looks at the directory wants the room. */
 const periodMs = 30_000
@@ -26,6 +27,7 @@ export interface UsedFilesOptions {
   readonly kind: string
   /** At it, the next file is freed. */
   readonly filesMax: number
+  readonly leftovers: Pick<Leftovers, 'discard'>
   readonly onWarning: (text: string) => void
 }
 
@@ -158,11 +160,10 @@ export class UsedFiles {
     })
   }
 
-  async #remove(file: string): Promise<void> {
-    await this.#options.disk.unlink(file).catch((cause: unknown) => this.#warnUnlessMissing(file, cause))
+  #remove(file: string): Promise<void> {
+    return this.#options.leftovers.discard(file)
   }
 
-  /** It costs room until the next start, which cleans temporary names. */
   #warnUnlessMissing(file: string, cause: unknown): void {
     if (!isMissing(cause)) this.#options.onWarning(diskFailed(`delete ${path.basename(file)}`, cause).message)
   }

@@ -508,7 +508,7 @@ test.serial('a step is enough with which a snapshot fits that compresses well', 
   })
 })
 
-test.serial('a new leader does not wait for the next step of a follower that it needs', async (t) => {
+test.serial('a follower waits for no further step once there is a new leader, which may need it', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
     const limits = {
@@ -539,7 +539,7 @@ test.serial('a new leader does not wait for the next step of a follower that it 
     t.is(nodes[2]!.status.disk, 'full')
     await cluster.do(() => nodes[0]!.close())
     await cluster.world.run(30_000)
-    t.deepEqual(await cluster.do(() => client.query('SELECT count(*) n FROM t')), [{ n: 1 }])
+    await t.notThrowsAsync(cluster.do(() => client.exec(rewrite)))
   })
 })
 

@@ -304,16 +304,6 @@ test.serial('one that comes again while it is being installed takes no room; a l
   end()
 })
 
-test.serial('one that is not wanted and cannot be deleted is a warning, and no internal error', async (t) => {
-  const { arrive, hold, did, seen } = keeping(t)
-  const end = hold('discard 20')
-  const arrived = arrive(snapshotAt(20), snapshotAt(19))
-  await did()
-  end(new DqliteError('DISK_FAILED', 'cannot delete it: EIO'))
-  await t.notThrowsAsync(arrived)
-  t.deepEqual([seen.warnings, seen.failures], [['cannot delete it: EIO'], []])
-})
-
 test.serial('a disk that cannot store a received one has failed, as for one of our own', async (t) => {
   const { arrive, hold, seen } = keeping(t)
   const end = hold('receive 20')

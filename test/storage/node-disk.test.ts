@@ -20,7 +20,7 @@ import {
 } from '../../lib/storage/disk.js'
 import { openDataDirectory } from '../../lib/storage/open.js'
 import { isAllZero } from '../../lib/storage/segment.js'
-import { UsedFiles } from '../../lib/storage/used-files.js'
+import { usedFiles } from '../support/used-files.js'
 import { configuration, configurationEntry, described, entriesBetween } from '../support/entries.js'
 import { inChunks, noLog, snapshotContent } from '../support/snapshot-content.js'
 import { removeDirectory, temporaryDirectory } from '../support/temporary.js'
@@ -318,7 +318,7 @@ test('an old file that is also part of a copy by hard links is neither written a
   const [linked, own, copy] = [path.join(dir, 'linked'), path.join(dir, 'own'), path.join(dir, 'copy')]
   for (const file of [linked, own]) fs.writeFileSync(file, file)
   fs.linkSync(linked, copy)
-  const used = new UsedFiles({ disk: new NodeDisk(), dir, kind: 'old', filesMax: 2, onWarning: (text) => t.fail(text) })
+  const used = usedFiles({ disk: new NodeDisk(), dir, kind: 'old', filesMax: 2, onWarning: (text) => t.fail(text) })
   await used.put([linked, own], () => true)
   t.is(fs.readFileSync(used.take()!, 'utf8'), own)
   t.is(used.take(), undefined)
@@ -331,7 +331,7 @@ test('nor is one to which only a symbolic link in the directory leads', async (t
   const [link, elsewhere] = [path.join(dir, 'link'), path.join(temporaryDirectory(t), 'file')]
   fs.writeFileSync(elsewhere, 'content')
   fs.symlinkSync(elsewhere, link)
-  const used = new UsedFiles({ disk: new NodeDisk(), dir, kind: 'old', filesMax: 1, onWarning: (text) => t.fail(text) })
+  const used = usedFiles({ disk: new NodeDisk(), dir, kind: 'old', filesMax: 1, onWarning: (text) => t.fail(text) })
   await used.put([link], () => true)
   t.deepEqual([used.take(), fs.readdirSync(dir)], [undefined, []])
   await used.close()
@@ -339,13 +339,13 @@ test('nor is one to which only a symbolic link in the directory leads', async (t
 })
 
 test('an old file that may only be read is deleted, and not kept to be written again', (t) => {
-  const modules = ['../disk.js', '../used-files.js'].map((name) => path.resolve(openModule, name))
+  const modules = ['../disk.js', '../../../test/support/used-files.js'].map((name) => path.resolve(openModule, name))
   // In a process of its own: root may write everything.
   const script = `Promise.all(${JSON.stringify(modules)}.map((name) => import(name))).then(async ([d, u]) => {
     const dir = ${JSON.stringify(temporaryDirectory(t))}
     if (process.getuid() === 0) { fs.chownSync(dir, 65534, 65534); process.setuid(65534) }
     fs.writeFileSync(dir + '/file', 'content', { mode: 0o400 })
-    const used = new u.UsedFiles({ disk: new d.NodeDisk(), dir, kind: 'old', filesMax: 1, onWarning: console.log })
+    const used = u.usedFiles({ disk: new d.NodeDisk(), dir, kind: 'old', filesMax: 1, onWarning: console.log })
     await used.put([dir + '/file'], () => true)
     console.log(String(used.take()), fs.readdirSync(dir))
   })`

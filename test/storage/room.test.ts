@@ -49,6 +49,25 @@ async function prepared(t: ExecutionContext, options: Partial<OpenOptions> = {})
   }
 }
 
+test('a look during which a spare segment is found to lack room is not the last one', async (t) => {
+  const { disk, room, log } = await prepared(t)
+  let looks = 0
+  // Behind that of the spares, and slow, as that of the page file is.
+  room.addPreparer(async () => {
+    if (++looks > 1) return true
+    let hasFailed = false
+    disk.fault = ({ kind }) => (kind === 'allocate' ? ((hasFailed = true), 'ENOSPC') : undefined)
+    for (let index = 2; !hasFailed; index++) await log.append([commandEntry(index, 4096)])
+    await room.relieve({ withReserve: false })
+    disk.fault = undefined
+    return true
+  })
+  room.declareFull('test')
+  await until(() => !room.isFull)
+  t.is(looks, 2)
+  t.is(openSegments(disk).length, 3)
+})
+
 test('spare segments go only on a full disk, come back, and stay during the look that finds room', async (t) => {
   const { disk, room, log } = await prepared(t)
   await room.unprepare(0)

@@ -1,7 +1,7 @@
 /** Files that are of no use any more give their room back. */
 import test from 'ava'
 import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
-import { UsedFiles } from '../../lib/storage/used-files.js'
+import { usedFiles } from '../support/used-files.js'
 import { inVirtualTime, pass } from '../support/virtual-time.js'
 import { until } from '../support/wire.js'
 
@@ -10,7 +10,7 @@ test('what is not kept is freed, again and again, and what a reader has open kee
   const files = ['/data/kept', '/data/read', '/data/one', '/data/two']
   for (const file of files) disk.poke(file, Buffer.from(file))
   const reader = await disk.open('/data/read', 'read')
-  const used = new UsedFiles({ disk, dir: '/data', kind: 'old', filesMax: 1, onWarning: (text) => t.fail(text) })
+  const used = usedFiles({ disk, dir: '/data', kind: 'old', filesMax: 1, onWarning: (text) => t.fail(text) })
   await used.put(files.slice(0, 3), (file) => file !== '/data/read')
   await until(() => disk.paths().length === 2)
   await used.put(files.slice(3), () => true)
@@ -25,7 +25,7 @@ test('a file that somebody has deleted before it is freed is no cause for a warn
   const files = ['/data/one', '/data/two']
   for (const file of files) disk.poke(file, Buffer.from(file))
   const warnings: string[] = []
-  const used = new UsedFiles({ disk, dir: '/data', kind: 'old', filesMax: 0, onWarning: (text) => warnings.push(text) })
+  const used = usedFiles({ disk, dir: '/data', kind: 'old', filesMax: 0, onWarning: (text) => warnings.push(text) })
   await used.put(files, () => {
     disk.poke('/data/tmp-old-1', undefined)
     return true
@@ -54,7 +54,7 @@ async function afterStandstill(fail: (text: string) => void) {
     }
     return file
   }
-  const used = new UsedFiles({ disk, dir: '/data', kind: 'old', filesMax: 0, onWarning: fail })
+  const used = usedFiles({ disk, dir: '/data', kind: 'old', filesMax: 0, onWarning: fail })
   await used.put(files, () => true)
   await pass(10_100)
   return { disk, used }

@@ -1,0 +1,74 @@
+/**
+ * Deletes files that nobody needs, and goes on trying where that fails: a file system that copies on write needs room even for this,
+ * and so refuses just when the room of these files is wanted. Does not know what they held.
+ */
+import path from 'node:path'
+import { type Disk, diskFailed, unlessMissing } from './disk.js'
+import { Turns } from './turns.js'
+
+export const leftoversPauseMs = 10_000
+
+export class Leftovers {
+  readonly #disk: Disk
+  readonly #dir: string
+  readonly #onWarning: (text: string) => void
+  /** No more than there are files. */
+  readonly #left = new Set<readonly string[]>()
+  readonly #sweeps = new Turns()
+  #timer: NodeJS.Timeout | undefined
+  #isClosed = false
+
+  constructor({ disk, dir, onWarning }: { disk: Disk; dir: string; onWarning: (text: string) => void }) {
+    this.#disk = disk
+    this.#dir = dir
+    this.#onWarning = onWarning
+  }
+
+  /** Their names must never be used again. Each stays as long as the one before it does. Never rejects. */
+  async discard(...files: string[]): Promise<void> {
+    try {
+      await this.#remove(files)
+    } catch (cause) {
+      // Once for a spell of failures.
+      if (this.#left.size === 0) this.#onWarning(diskFailed(`delete ${path.basename(files[0]!)}`, cause).message)
+      this.#left.add(files)
+      this.#sweepLater()
+    }
+  }
+
+  /** True: some have gone. */
+  sweep(): Promise<boolean> {
+    return this.#sweeps.take(async () => {
+      let isAnyGone = false
+      for (const files of this.#isClosed ? [] : [...this.#left]) {
+        const [{ status }] = await Promise.allSettled([this.#remove(files)])
+        if (status === 'fulfilled') isAnyGone = this.#left.delete(files)
+      }
+      this.#sweepLater()
+      return isAnyGone
+    })
+  }
+
+  /** What is left then is the next start's, which may give the same names to other files. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    clearTimeout(this.#timer)
+    await this.sweep()
+  }
+
+  async #remove(files: readonly string[]): Promise<void> {
+    for (const [i, file] of files.entries()) {
+      if (i > 0) await Promise.allSettled([this.#disk.syncDirectory(this.#dir)])
+      await this.#disk.unlink(file).catch(unlessMissing)
+    }
+  }
+
+  #sweepLater(): void {
+    if (this.#isClosed || this.#left.size === 0 || this.#timer !== undefined) return
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined
+      void this.sweep()
+    }, leftoversPauseMs)
+    this.#timer.unref()
+  }
+}
