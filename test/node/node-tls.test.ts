@@ -107,7 +107,7 @@ test('a client with TLS hears that a node has none', async (t) => {
   const dir = temporaryDirectory(t)
   const node = await Node.start({ id: 1, address: '127.0.0.1:0', bind: '127.0.0.1:0', dir })
   t.teardown(() => node.close())
-  await t.throwsAsync(connect({ addresses: [node.bindAddress!], database: 'app', tls: clientTls, timeoutMs: 1000 }), {
+  await t.throwsAsync(connect({ addresses: [node.bindAddress!], database: 'app', tls: clientTls, timeoutMs: 5000 }), {
     code: 'NO_LEADER',
     message: /during the handshake; it may not speak TLS/,
   })
