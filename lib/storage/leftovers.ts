@@ -53,7 +53,7 @@ export class Leftovers {
   async close(): Promise<void> {
     this.#isClosed = true
     clearTimeout(this.#timer)
-    await this.sweep()
+    await this.#sweeps.settled
   }
 
   async #remove(files: readonly string[]): Promise<void> {
