@@ -465,7 +465,7 @@ for (const size of [1, 3])
   )
 
 for (const size of [1, 3])
-  test.serial(`room that comes back to ${size} in steps goes to writers once, and then to a snapshot`, async (t) => {
+  test.serial(`room that comes back to ${size} in steps is kept for a snapshot in the end`, async (t) => {
     const cluster = new VirtualCluster()
     await cluster.run(async () => {
       const { load, free, texts } = await filledByLog(cluster, size)
