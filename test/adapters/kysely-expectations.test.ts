@@ -317,11 +317,12 @@ const expectations: readonly Expectation<Sky>[] = [
           .executeTakeFirst()
       return [
         outcomes.filter(({ status }) => status === 'fulfilled').length,
+        [...new Set(outcomes.flatMap((outcome) => (outcome.status === 'rejected' ? [String(outcome.reason)] : [])))],
         await count('planet'),
         await count('moon'),
       ]
     },
-    [66, { n: 69 }, { n: 69 }],
+    [66, ['Error: no'], { n: 69 }, { n: 69 }],
   ],
   [
     'Kysely expects: a transaction that has ended takes no more queries',
@@ -455,7 +456,8 @@ const open = withCluster(anyTest, 3)
 
 expect(anyTest, expectations, {
   ours: async (name) => {
-    const database = await open(name)
+    // The last of a hundred transactions waits for all others, which on a busy machine may take longer than the default.
+    const database = await open(name, { timeoutMs: 120_000 })
     const make = (config: Omit<KyselyConfig, 'dialect'> = {}): Kysely<Tables> =>
       new Kysely<Tables>({ ...config, dialect: new DqliteDialect({ database }) })
     return { db: make(), with: make }
