@@ -1390,23 +1390,41 @@ test('closing all gateways ends connections in every state', async (t) => {
   t.deepEqual(server.internalErrors, [])
 })
 
-test('a request that has begun must go on: half of one is given up, a large one that goes on is not, and idling is fine', async (t) => {
-  const server = await startServer({ requestTimeoutMs: 3000 })
-  t.teardown(() => server.close())
-  const idle = await WireClient.open(server)
-  const large = await WireClient.open(server)
-  const sql = `SELECT '${'x'.repeat(800_000)}'`
-  const request = encodeRequest({ type: 'querySql', schema: 0, databaseId: 0n, sql, params: new Uint8Array() })
-  const half = await WireClient.open(server)
-  large.send(request.subarray(0, 400_000))
-  // Begun later, so that the time of the large one is over once, when this one's is.
-  half.sendHex('0100000000000000')
-  t.true(await half.closed())
-  t.is(server.gateways.connections, 2)
-  large.send(request.subarray(400_000))
-  t.is((await large.raw())!.type, 7)
-  t.is(await idle.value('SELECT 1'), 1)
-})
+test.serial(
+  'a request that has begun must go on: half of one is given up, a large one that goes on is not, and idling is fine',
+  async (t) => {
+    const requestTimeoutMs = 3000
+    const server = await startServer({ requestTimeoutMs })
+    t.teardown(() => server.close())
+    mock.timers.enable({ apis: ['setTimeout'] })
+    t.teardown(() => mock.timers.reset())
+    const wires = { idle: new StuckWire(), half: new StuckWire(), slow: new StuckWire(), large: new StuckWire() }
+    for (const socket of Object.values(wires))
+      server.gateways.accept({ socket, protocol: protocolVersion, rest: new Uint8Array() })
+    const request = encodeRequest({ type: 'open', name: 'x'.repeat(200_000), flags: 0n, vfs: '' })
+    const arrives = async (wire: StuckWire, from: number, to?: number): Promise<void> => {
+      wire.emit('data', request.subarray(from, to))
+      await new Promise(setImmediate) // its turn in the line
+    }
+    const endedAfter = (ms: number): string[] => {
+      mock.timers.tick(ms)
+      return Object.entries(wires).flatMap(([name, wire]) => (wire.destroyed ? [name] : []))
+    }
+    const { half, slow, large } = wires
+    const progressBytes = 64 * 1024
+    for (const wire of [half, slow, large]) await arrives(wire, 0, 8)
+    for (const wire of [slow, large]) await arrives(wire, 8, 8 + progressBytes)
+    t.deepEqual(endedAfter(requestTimeoutMs - 1), [])
+    t.deepEqual(endedAfter(1), ['half'])
+    await arrives(slow, 8 + progressBytes, 7 + 2 * progressBytes)
+    await arrives(large, 8 + progressBytes, 8 + 2 * progressBytes)
+    t.deepEqual(endedAfter(requestTimeoutMs), ['half', 'slow'])
+    const { mock: answers } = mock.method(large, 'write')
+    await arrives(large, 8 + 2 * progressBytes)
+    t.is(answers.callCount(), 1)
+    t.deepEqual(endedAfter(10 * requestTimeoutMs), ['half', 'slow'])
+  },
+)
 
 test('the text of a prepared statement keeps no other memory', async (t) => {
   const server = await startServer()
