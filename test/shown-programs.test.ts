@@ -10,9 +10,12 @@ import { text as textOf } from 'node:stream/consumers'
 import { freePorts } from '../lib/cli/node-process.js'
 import { Authority } from './support/certificates.js'
 import { blocksOf } from './support/document-program.js'
+import { fewAtOnce } from './support/few-at-once.js'
 import { generatePrismaProject } from './support/prisma-project.js'
 import { projectRoot } from './support/readme-tables.js'
 import { temporaryDirectory } from './support/temporary.js'
+
+fewAtOnce()
 
 interface Place {
   /** Where it runs. */

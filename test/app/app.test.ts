@@ -17,22 +17,12 @@ import { dial } from '../../lib/network/dial.js'
 import { Node } from '../../lib/node/node.js'
 import { crc32 } from '../../lib/storage/addon-storage.js'
 import { recover } from '../../lib/storage/offline.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { abortedCall, isKept } from '../support/garbage.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { allSee, freeAddresses, openApp, openApps, quick, until } from './support.js'
 
-// A few at a time. All at once are over a hundred members on one loop, whose heartbeats alone fill it: elections come that no
-// test has asked for, and calls get near their time limits.
-const atOnceMax = 8
-let unfinished = 0
-const waiting: (() => void)[] = []
-test.beforeEach(async () => {
-  if (++unfinished > atOnceMax) await new Promise<void>((resolve) => waiting.push(resolve))
-})
-test.afterEach.always(() => {
-  unfinished--
-  waiting.shift()?.()
-})
+fewAtOnce(8)
 
 test('a single member is ready at once, and finds its data again', async (t) => {
   const dir = path.join(temporaryDirectory(t), 'not', 'there', 'yet')

@@ -7,8 +7,11 @@ import type { AppOptions } from '../../lib/app/app-options.js'
 import { SqliteFile } from '../../lib/cli/sqlite-file.js'
 import type { Client } from '../../lib/client/client.js'
 import type { SqlFunctions } from '../../lib/node/sql-functions.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { allSee, freeAddresses, openApp } from './support.js'
+
+fewAtOnce()
 
 async function databaseWith(
   t: Parameters<typeof openApp>[0],

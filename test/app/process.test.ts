@@ -7,9 +7,12 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { cliPath } from '../../lib/cli/node-process.js'
 import { Authority } from '../support/certificates.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { projectRoot } from '../support/readme-tables.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { freeAddresses, openApps, until } from './support.js'
+
+fewAtOnce()
 
 let programs = 0
 

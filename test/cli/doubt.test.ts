@@ -6,9 +6,12 @@ import type { Node } from '../../lib/node/node.js'
 import { fakeServer } from '../support/client-setup.js'
 import { dqlite, dqliteInterrupted } from '../support/command.js'
 import type { FakeServer } from '../support/fake-server.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
 import { until } from '../support/wire.js'
+
+fewAtOnce()
 
 const doubt = 'it may have happened all the same: look before you repeat it\n'
 

@@ -17,8 +17,11 @@ import { ShellSession } from '../../lib/cli/shell-session.js'
 import { DqliteError } from '../../lib/errors.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { temporaryDirectory } from '../support/temporary.js'
+
+fewAtOnce()
 
 let cluster: TestCluster
 test.before(async () => {

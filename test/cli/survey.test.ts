@@ -18,10 +18,13 @@ import { FaultyDisk } from '../../lib/simulator/faulty-disk.js'
 import { freeAddresses, until } from '../app/support.js'
 import { Authority } from '../support/certificates.js'
 import { dqlite } from '../support/command.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { Firewall } from '../support/firewall.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
 import { temporaryDirectory } from '../support/temporary.js'
+
+fewAtOnce()
 
 /** For what takes its time: surveys without a pause would keep the members, which are in this process, from their work. */
 const surveyLater: typeof surveyCluster = async (options) => {

@@ -10,7 +10,10 @@ import type { Transaction } from '../../lib/client/transaction.js'
 import { DqliteError } from '../../lib/errors.js'
 import { clientOf, fakeServer } from '../support/client-setup.js'
 import { startOwnCluster } from '../support/cluster.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { startNodes } from '../support/nodes.js'
+
+fewAtOnce()
 
 const cluster = startOwnCluster(1)
 test.after.always(async () => (await cluster).stop())

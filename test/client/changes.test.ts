@@ -10,8 +10,11 @@ import { asksForFeatures } from '../../lib/codec/client-protocol.js'
 import type { MeasuredParts } from '../../lib/node/metrics.js'
 import { twoServers } from '../support/client-setup.js'
 import { rowsMessage } from '../support/fake-server.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, until, WireClient } from '../support/wire.js'
+
+fewAtOnce()
 
 /** The leader would not say by itself that nothing has changed, before the test has failed. */
 const neverAsksAgain = { probeTimeoutMs: 3_600_000 }

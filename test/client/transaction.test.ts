@@ -1,10 +1,14 @@
 import { Readable } from 'node:stream'
+import { mock } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import test from 'ava'
 import type { Transaction } from '../../lib/client/transaction.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
 import { rowsMessage, type FakeConnection, type FakeServer } from '../support/fake-server.js'
+import { fewAtOnce } from '../support/few-at-once.js'
+
+fewAtOnce()
 
 const sqlOf = (server: FakeServer): string[] =>
   server.log.filter((line) => /^(execSql|querySql)/.test(line)).map((line) => line.replace(/^\w+ /, ''))
@@ -537,10 +541,13 @@ test('a call that has waited in vain behind a stream of its transaction says so'
   })
 })
 
-test('a transaction whose time has ended during synchronous work is not committed', async (t) => {
+test.serial('a transaction whose time has ended during synchronous work is not committed', async (t) => {
   const server = await fakeServer(t)
-  const timeoutMs = 200
-  const work = async (): Promise<void> => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, timeoutMs)
+  const timeoutMs = 600_000
+  const now = performance.now.bind(performance)
+  t.teardown(() => mock.restoreAll())
+  // The clock goes on, and no timer has had a turn.
+  const work = async (): Promise<void> => void mock.method(performance, 'now', () => now() + timeoutMs)
   const error = await failure(t, clientOf(t, [server]).transaction(work, { timeoutMs }))
   t.deepEqual([error.code, error.outcome, server.asked('COMMIT')], ['TIMEOUT', 'none', 0])
 })

@@ -18,8 +18,11 @@ import type { SqlValue } from '../../lib/codec/tuple.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite } from '../support/command.js'
 import { FakeServer } from '../support/fake-server.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { eventually } from '../support/members.js'
 import { temporaryDirectory } from '../support/temporary.js'
+
+fewAtOnce()
 
 async function oneLine(t: ExecutionContext, words: RegExp, ...args: string[]): Promise<void> {
   const { status, stdout, stderr } = await dqlite(...args)

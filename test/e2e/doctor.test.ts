@@ -26,9 +26,12 @@ import { openApp, openApps, until } from '../app/support.js'
 import { dqlite, dqliteIn, type CommandRun } from '../support/command.js'
 import { blocksOf, withCommand } from '../support/document-program.js'
 import { entriesBetween } from '../support/entries.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { projectRoot } from '../support/readme-tables.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { unless } from '../support/unless.js'
+
+fewAtOnce()
 
 const doctor = (...args: string[]): Promise<CommandRun> => dqlite('doctor', ...args)
 

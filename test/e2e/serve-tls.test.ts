@@ -9,9 +9,12 @@ import { promisify } from 'node:util'
 import { cliPath, freePorts, NodeProcess } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
 import { Authority } from '../support/certificates.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { temporaryDirectory } from '../support/temporary.js'
 import { terminalMissing } from '../support/terminal.js'
 import { until } from '../support/wire.js'
+
+fewAtOnce()
 
 const authority = new Authority()
 const names = ['127.0.0.1']

@@ -11,7 +11,10 @@ import path from 'node:path'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/index.js'
 import { dialThroughProxy } from '../../lib/network/dial-proxy.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { temporaryDirectory } from '../support/temporary.js'
+
+fewAtOnce()
 
 const cli = path.join(import.meta.dirname, '..', '..', 'lib', 'cli', 'main.js')
 
@@ -78,7 +81,8 @@ test('a member lives on when nobody reads what it says any more', async (t) => {
   t.truthy(await run.ready)
   run.child.stdout!.destroy()
   run.child.stderr!.destroy()
-  await using client = await connect({ addresses: [address], database: 'app' })
+  // A worker has what other programs leave of the processors.
+  await using client = await connect({ addresses: [address], database: 'app', timeoutMs: 120_000 })
   const slow =
     'WITH RECURSIVE c (x) AS (VALUES (1) UNION ALL SELECT x + 1 FROM c WHERE x < 300000) SELECT max(x) FROM c'
   for (let i = 0; i < 3; i++) t.is((await client.query(slow)).length, 1)

@@ -9,7 +9,10 @@ import { cliPath, freePorts } from '../../lib/cli/node-process.js'
 import { connect } from '../../lib/client/client.js'
 import { hasCNode, startCCluster, startOwnCluster, type TestCluster } from '../support/cluster.js'
 import { dqlite, dqliteWith } from '../support/command.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { atTerminal, terminalMissing } from '../support/terminal.js'
+
+fewAtOnce()
 
 const test = anyTest as TestFn<{ cluster: TestCluster; dir: string }>
 

@@ -9,6 +9,7 @@ import tls from 'node:tls'
 import { freePorts } from '../../lib/cli/node-process.js'
 import { until } from '../app/support.js'
 import { Authority } from '../support/certificates.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import {
   ask,
   client,
@@ -20,6 +21,8 @@ import {
   writeCertificates,
   type ServiceEvent,
 } from './service.js'
+
+fewAtOnce()
 
 interface Instance {
   readonly name: string

@@ -4,6 +4,9 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import { Worker } from 'node:worker_threads'
 import test from 'ava'
+import { fewAtOnce } from '../support/few-at-once.js'
+
+fewAtOnce()
 
 const run = promisify(execFile)
 const engine = new URL('../../lib/engine/engine.js', import.meta.url)

@@ -19,7 +19,10 @@ import { TlsAcceptor } from '../../lib/network/tls-acceptor.js'
 import { limitHandshakes } from '../../lib/network/tls-limits.js'
 import { tlsDial, whyNotMember, whyUnauthorized } from '../../lib/network/tls.js'
 import { Authority } from '../support/certificates.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { closed, connectTo, rawServer, until } from './sockets.js'
+
+fewAtOnce()
 
 const hourMs = 3_600_000
 const authority = new Authority()

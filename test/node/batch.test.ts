@@ -4,8 +4,11 @@ import { mock } from 'node:test'
 import { encodeRequest, type ClientRequest } from '../../lib/codec/client-protocol.js'
 import { Connection } from '../../lib/engine/connection.js'
 import { DqliteError } from '../../lib/errors.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { collectGarbage } from '../support/garbage.js'
 import { settled, startServer, until, WireClient, type TestServer } from '../support/wire.js'
+
+fewAtOnce()
 
 const batch = (...texts: string[]): ClientRequest => ({
   type: 'batch',

@@ -2,8 +2,11 @@
 import test, { type ExecutionContext } from 'ava'
 import { encodeRequest } from '../../lib/codec/client-protocol.js'
 import { encodeParameters } from '../../lib/codec/tuple.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
+
+fewAtOnce()
 
 async function start(t: ExecutionContext, statementBudgetMs = 1): Promise<{ server: TestServer; client: WireClient }> {
   const server = await startServer({}, { statementBudgetMs })

@@ -16,7 +16,10 @@ import { openDataDirectory } from '../../lib/storage/open.js'
 import { barrier } from '../raft/support.js'
 import { configurationEntry } from '../support/entries.js'
 import { FakeMember } from '../support/fake-member.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { until } from '../support/wire.js'
+
+fewAtOnce()
 
 const segmentBytes = 64 * 1024
 const timings = { networkLatencyNs: 20_000_000 }

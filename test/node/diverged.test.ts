@@ -16,9 +16,12 @@ import { repairDirectory } from '../../lib/storage/treatment.js'
 import { freeAddresses, openApp } from '../app/support.js'
 import { dqlite } from '../support/command.js'
 import { exec, imageOf, replicate } from '../support/engine.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { inChunks } from '../support/snapshot-content.js'
 import { smallReserve, temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
+
+fewAtOnce()
 
 /**
  * Member 1 is the only voter, and 2 and 3 are standbys. 1 is copied, writes 'lost' and is put back to the copy, and 2 with it, while

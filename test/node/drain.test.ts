@@ -7,8 +7,11 @@ import type { Client } from '../../lib/client/client.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { Drain } from '../../lib/node/drain.js'
 import type { Node } from '../../lib/node/node.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { startServer, until, WireClient } from '../support/wire.js'
+
+fewAtOnce()
 
 /** No machine is so slow. */
 const limits = { drainMsMax: 60_000, busyTimeoutMs: 60_000, electionTimeoutMs: 60_000 }

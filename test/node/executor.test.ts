@@ -5,7 +5,10 @@ import { Statement, type StepOutcome } from '../../lib/engine/connection.js'
 import { DqliteError } from '../../lib/errors.js'
 import type { DatabaseHandle } from '../../lib/node/database-handle.js'
 import type { Responder } from '../../lib/node/responder.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { settled, startServer, summary, until, WireClient, type TestServer } from '../support/wire.js'
+
+fewAtOnce()
 
 const many = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c WHERE n < ?) SELECT n FROM c'
 /** As the limit of `many`: it ends when it is interrupted. */

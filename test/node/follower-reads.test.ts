@@ -7,8 +7,11 @@ import { asksForFeatures, readsAtFollower } from '../../lib/codec/client-protoco
 import type { MeasuredParts } from '../../lib/node/metrics.js'
 import type { NodeOptions } from '../../lib/node/node-options.js'
 import type { Node } from '../../lib/node/node.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { summary, until, WireClient } from '../support/wire.js'
+
+fewAtOnce()
 
 /** A follower hears nothing of a commit unless somebody asks for that. */
 const noHeartbeats = { heartbeatMs: 600_000, electionTimeoutMs: 3_600_000 }

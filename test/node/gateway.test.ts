@@ -8,8 +8,11 @@ import { encodeParameters } from '../../lib/codec/tuple.js'
 import type { ServerWire } from '../../lib/network/dial.js'
 import { DirectSocket } from '../../lib/network/direct-socket.js'
 import { createLink } from '../../lib/network/link.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { fromHex, settled, startServer, summary, until, WireClient, words, type TestServer } from '../support/wire.js'
+
+fewAtOnce()
 
 const flat = (text: string): string => words(fromHex(text))
 

@@ -6,9 +6,12 @@ import { Client } from '../../lib/client/client.js'
 import type { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import type { Node } from '../../lib/node/node.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { clientOf, startNodes } from '../support/nodes.js'
 import { StoppingDisk } from '../support/stopping-disk.js'
 import { until } from '../support/wire.js'
+
+fewAtOnce()
 
 const limits = { electionTimeoutMs: 60_000 }
 

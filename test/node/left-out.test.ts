@@ -14,8 +14,11 @@ import { openDataDirectory } from '../../lib/storage/open.js'
 import { freeAddresses } from '../app/support.js'
 import { barrier } from '../raft/support.js'
 import { FakeMember } from '../support/fake-member.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { removeDirectory, temporaryDirectory } from '../support/temporary.js'
 import { until } from '../support/wire.js'
+
+fewAtOnce()
 
 /** Voters 1, 2 and 3 run, and have the same log. */
 async function oldCluster(t: ExecutionContext) {

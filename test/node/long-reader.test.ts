@@ -1,7 +1,10 @@
 /** What queries that take long, or never end, do to the write-ahead log and to those who write. */
 import { cpus } from 'node:os'
 import test, { type ExecutionContext } from 'ava'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { startServer, until, WireClient, type TestServer } from '../support/wire.js'
+
+fewAtOnce()
 
 const rows = 100
 const ended = /^9 interrupted: .* walFramesMax$/

@@ -4,6 +4,7 @@ import { readdirSync, statSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import tls from 'node:tls'
 import test, { type ExecutionContext } from 'ava'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 import { freePorts } from '../../lib/cli/node-process.js'
@@ -12,6 +13,8 @@ import { connect, Node, type NodeOptions, type TlsOptions } from '../../lib/inde
 import { closed } from '../network/sockets.js'
 import { Authority } from '../support/certificates.js'
 import { until } from '../support/wire.js'
+
+fewAtOnce()
 
 const authority = new Authority()
 const memberTls = authority.issue({ names: ['127.0.0.1'] })
