@@ -8,7 +8,10 @@ import { cliPath } from '../../lib/cli/node-process.js'
 import { History } from '../../lib/cli/shell-history.js'
 import { connect } from '../../lib/client/client.js'
 import { startOwnCluster, type TestCluster } from '../support/cluster.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { atTerminal, terminalMissing } from '../support/terminal.js'
+
+fewAtOnce()
 
 if (terminalMissing !== undefined) test.skip(`skipped at a terminal: ${terminalMissing}`, (t) => t.pass())
 const atPty = terminalMissing === undefined ? test : test.skip

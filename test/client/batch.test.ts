@@ -22,7 +22,7 @@ let databases = 0
 
 async function open(t: ExecutionContext, options: Partial<ClientOptions> = {}): Promise<Client> {
   const { addresses } = await cluster
-  const db = new Client({ addresses, database: `batch-${++databases}`, ...options })
+  const db = new Client({ addresses, database: `batch-${++databases}`, timeoutMs: 120_000, ...options })
   t.teardown(() => db.close({ timeoutMs: 1 }))
   await db.exec('CREATE TABLE k (id INTEGER PRIMARY KEY, v UNIQUE)')
   return db

@@ -9,8 +9,11 @@ import { DqliteError } from '../../lib/errors.js'
 import { dial } from '../../lib/network/dial.js'
 import { clientOf, failure, fakeServer, twoServers } from '../support/client-setup.js'
 import type { FakeConnection } from '../support/fake-server.js'
+import { fewAtOnce } from '../support/few-at-once.js'
 import { abortedCall, isKept } from '../support/garbage.js'
 import { until } from '../support/wire.js'
+
+fewAtOnce()
 
 /** A listener that accepts, says what it is told, and nothing more. */
 async function rawServer(t: ExecutionContext, greeting?: Uint8Array): Promise<string> {
@@ -70,10 +73,9 @@ test('hints that go in circles end in NO_LEADER, which says what each server sai
 test('servers that are silent, send garbage or refuse do not stand in the way', async (t) => {
   const leader = await fakeServer(t)
   const others = [await rawServer(t), await rawServer(t, Buffer.alloc(64, 0xff)), await refusingAddress()]
-  const db = clientOf(t, [...others, leader])
-  const start = performance.now()
+  // Who waited for the silent one would not end.
+  const db = clientOf(t, [...others, leader], { timeoutMs: 3_600_000, probeTimeoutMs: 3_600_000 })
   t.deepEqual([...(await db.query('SELECT 1'))], [{ n: 1 }])
-  t.true(performance.now() - start < 1500)
 })
 
 test('NO_LEADER tells silence, garbage, refusal and ignorance apart', async (t) => {
@@ -361,7 +363,7 @@ test('a call that needs another leader late in the closing of its client finds i
 
 test('a remembered leader that has fallen silent is given up for another', async (t) => {
   const [first, second] = await twoServers(t)
-  const db = clientOf(t, [first, second], { probeTimeoutMs: 100, timeoutMs: 3000 })
+  const db = clientOf(t, [first, second], { probeTimeoutMs: 100 })
   await db.query('SELECT 1')
   first.script = () => 'answered'
   second.leader = second.address

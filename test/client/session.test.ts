@@ -236,11 +236,14 @@ test('who asks a stream for several rows at once gets them in order, and then it
   t.deepEqual(await stream.next(), { done: true, value: undefined })
 })
 
-test('a stream that was left while somebody waited for a row has no more of them', async (t) => {
+test.serial('a stream that was left while somebody waited for a row has no more of them', async (t) => {
   const server = await fakeServer(t, (request, connection) =>
     isQuery(request.type) ? connection.send(batch(0, 3, true)) : undefined,
   )
   const stream = clientOf(t, [server]).stream<{ n: number }>('SELECT n')
+  // An answer that is late is given up.
+  mock.timers.enable({ apis: ['setTimeout'] })
+  t.teardown(() => mock.timers.reset())
   const waiting = stream.next()
   await stream.return()
   t.is((await waiting).value?.n, 0)
@@ -289,13 +292,12 @@ test('a drain that does not end closes the session instead', async (t) => {
     if (isQuery(request.type)) return connection.send(batch(0, 3))
     return request.type === 'interrupt' ? 'answered' : undefined
   })
-  const db = clientOf(t, [server], { sessionsMax: 1 })
-  const start = performance.now()
+  // It is not the limit of the call that ends it.
+  const db = clientOf(t, [server], { sessionsMax: 1, timeoutMs: 3_600_000 })
   for await (const row of db.stream('SELECT n')) {
     t.truthy(row)
     break
   }
-  t.true(performance.now() - start < 3000)
   await db.exec('NEXT')
   t.is(server.connections.length, 2)
 })

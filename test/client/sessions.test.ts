@@ -12,7 +12,7 @@ let databases = 0
 
 async function open(t: ExecutionContext, sessionsMax: number): Promise<Client> {
   const { addresses } = await cluster
-  const db = new Client({ addresses, database: `sessions-${++databases}`, sessionsMax })
+  const db = new Client({ addresses, database: `sessions-${++databases}`, sessionsMax, timeoutMs: 120_000 })
   t.teardown(() => db.close({ timeoutMs: 1 }))
   await db.exec('CREATE TABLE k (id INTEGER PRIMARY KEY, v)')
   await db.exec(

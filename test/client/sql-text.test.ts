@@ -81,11 +81,10 @@ test('words of transactions are found', (t) => {
 })
 
 test('a long text of unfinished comments does not take long', (t) => {
-  const start = performance.now()
-  t.false(onlyReads('/*'.repeat(200_000)))
-  t.false(onlyReads('-- \n'.repeat(200_000)))
-  mayBeSeveralStatements(`${"'".repeat(100_001)}; ${'/* '.repeat(100_000)}`)
-  t.true(performance.now() - start < 2000)
+  const count = 2_000_000 // its square would not end
+  t.false(onlyReads('/*'.repeat(count)))
+  t.false(onlyReads('-- \n'.repeat(count)))
+  t.notThrows(() => mayBeSeveralStatements(`${"'".repeat(count + 1)}; ${'/* '.repeat(count)}`))
 })
 
 test('what answers with rows, and what with the number of changes', (t) => {

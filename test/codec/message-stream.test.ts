@@ -78,17 +78,19 @@ test('the bytes after a message can be taken over', (t) => {
   t.is(Buffer.from(stream.takeRest()).toString(), 'raft bytes')
 })
 
-test('a hundred thousand small messages in one chunk, and 32 MiB in small chunks, take linear time', (t) => {
-  const started = performance.now()
+// Who copied all the rest for each message, or all before for each chunk, would move terabytes, and not end.
+test('a million small messages in one chunk, and 32 MiB in small chunks, take linear time', (t) => {
   const many = new MessageStream({ bodyBytesMax: 1024 })
-  many.push(Buffer.concat(Array.from({ length: 100_000 }, () => message(1, 8))))
-  t.is(collect(many).length, 100_000)
+  many.push(Buffer.alloc(1_000_000 * 16, message(1, 8)))
+  let count = 0
+  while (many.next() !== undefined) count++
+  t.is(count, 1_000_000)
   const large = new MessageStream({ bodyBytesMax: 32 * 1024 * 1024 })
   large.push(messageHeader(1, 32 * 1024 * 1024))
-  for (let i = 0; i < 32 * 1024; i++) {
-    large.push(Buffer.alloc(1024))
-    if (i < 32 * 1024 - 1) t.is(large.next(), undefined)
+  const chunk = Buffer.alloc(64)
+  for (let bytes = 0; bytes < 32 * 1024 * 1024; bytes += chunk.length) {
+    if (large.next() !== undefined) t.fail(`whole after ${bytes} bytes`)
+    large.push(chunk)
   }
   t.is(large.next()?.body.byteLength, 32 * 1024 * 1024)
-  t.true(performance.now() - started < 10_000)
 })

@@ -193,10 +193,13 @@ test('a tail that one of ours wrote alone is cut by a C leader, which writes no 
   const db = cluster.client({ database: 'app' })
   await db.exec(createTable)
   await db.exec("INSERT INTO t (b) VALUES ('all')")
-  // What ours appends now, no other disk has.
-  for (const other of others) await other.kill()
-  const alone = cluster.client({ database: 'app', addresses: [ours!.address], timeoutMs: 500 })
-  const outcomes = await Promise.all([1, 2, 3].map(() => outcomeOf(alone.exec("INSERT INTO t (b) VALUES ('alone')"))))
+  const alone = cluster.client({ database: 'app', addresses: [ours!.address] })
+  await Promise.all([1, 2, 3].map(() => rowCount(alone)))
+  // What ours appends now, no other disk has. It is sent in this turn, on sessions that are there: ours steps down soon.
+  const killed = Promise.all(others.map((other) => other.kill()))
+  const insert = (): Promise<unknown> => alone.exec("INSERT INTO t (b) VALUES ('alone')", [], { timeoutMs: 500 })
+  const outcomes = await Promise.all([1, 2, 3].map(() => outcomeOf(insert())))
+  await killed
   t.true(outcomes.includes('unknown'), outcomes.join())
   await ours!.kill()
   for (const other of others) await other.start()

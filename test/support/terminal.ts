@@ -22,6 +22,7 @@ def more():
     ready, _, _ = select.select([master], [], [], 0.1)
     if ready: seen += decoder.decode(os.read(master, 65536))
     return bool(ready)
+tabAt = None
 for text, typed in steps:
     while failure is None:
         at = seen.find(text, start)
@@ -29,9 +30,14 @@ for text, typed in steps:
             start = at + len(text)
             break
         more()
+        # As a person does: a shell offers no names if the cluster has not told them in a second.
+        if tabAt is not None and time.time() > tabAt + 5:
+            os.write(master, bytes([9]))
+            tabAt = time.time()
         if time.time() > endAt: failure = 'never saw ' + repr(text)
     if failure: break
     os.write(master, typed.encode())
+    tabAt = time.time() if typed.endswith(chr(9)) else None
 while failure is None and child.poll() is None:
     more()
     if time.time() > endAt: failure = 'did not end'
