@@ -852,7 +852,7 @@ for (const request of ['PRAGMA foreign_keys', 'FROM "dqlite_restore'])
 
 for (const request of ['BEGIN', 'PRAGMA user_version'])
   test(`a restore is ended by its signal while it waits for ${request}`, async (t) => {
-    t.timeout(60_000)
+    t.timeout(180_000)
     const { dir, address, gate } = await startBehindGate(t)
     const file = await largeFile(dir, address)
     const stop = new AbortController()

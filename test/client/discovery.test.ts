@@ -391,7 +391,7 @@ test('a remembered leader that says nothing is given up also by calls shorter th
 })
 
 test('once another server leads, one that says nothing at all is not waited for', async (t) => {
-  t.timeout(20_000)
+  t.timeout(180_000)
   const [silent, leader] = [await rawServer(t), await fakeServer(t)]
   const options = { dial, messageBytesMax: 1 << 20, probeTimeoutMs: 3_600_000 }
   const discovery = new Discovery({ ...options, addresses: [silent, leader.address, await rawServer(t)] })

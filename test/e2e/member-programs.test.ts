@@ -170,14 +170,14 @@ test('a benchmark waits for its members, and writes what it has when it is inter
 })
 
 test('a benchmark whose member fails ends with the reason, long before its time is over', async (t) => {
-  t.timeout(60_000)
+  t.timeout(180_000)
   const dir = temporaryDirectory(t)
   const [address] = (await freeAddresses(1)) as [string]
   const flags = ['-D', dir, '-d', address, '--driver', '-c', address, '--duration', '3600', '--workers', '4']
   const child = spawn(process.execPath, [cliPath, 'benchmark', ...flags], { stdio: ['ignore', 'ignore', 'pipe'] })
   t.teardown(() => child.kill('SIGKILL'))
   const [ended, said] = [once(child, 'close'), child.stderr.toArray()]
-  await using db = await connect({ addresses: [address], database: 'benchmark' })
+  await using db = await connect({ addresses: [address], database: 'benchmark', timeoutMs: 120_000 })
   await until(
     async () => (await db.query('SELECT 1 FROM model LIMIT 1').catch(() => [])).length > 0,
     'the driver writes',

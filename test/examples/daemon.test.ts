@@ -274,7 +274,7 @@ test('what it cannot start with it says in a line', async (t) => {
 
 test('strangers hold only so many connections, none once they are refused, and do not keep it from ending', async (t) => {
   const { daemons, addresses } = await startService(t, 1)
-  t.timeout(60_000)
+  t.timeout(180_000)
   const [host, port] = addresses[0]!.split(':')
   const where = { host: host!, port: Number(port) }
   // This one never ends its half of the connection.

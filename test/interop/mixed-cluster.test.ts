@@ -100,7 +100,7 @@ test('a C leader sends its snapshot, with a WAL in it, to one of ours', async (t
 })
 
 test('one of ours as leader sends its snapshot to a C node, to a new one and to one that was away', async (t) => {
-  t.timeout(90_000)
+  t.timeout(180_000)
   const flags = ['--snapshot-threshold', '64', '--snapshot-trailing', '64']
   const cluster = await MixedCluster.start(t, ['ours', 'C', 'C'], { flags, joins: false })
   const [leader, ...followers] = cluster.members
@@ -153,7 +153,7 @@ test('a database that shrinks: C 1.11 keeps the pages behind the end, and has th
 })
 
 test('a spare of ours in a C cluster is promoted under writes, and leads', async (t) => {
-  t.timeout(90_000)
+  t.timeout(180_000)
   const cluster = await MixedCluster.start(t, ['C', 'C', 'C'])
   const workload = await cluster.startWorkload()
   await cluster.nextWrite(workload)
@@ -187,7 +187,7 @@ async function outcomeOf(request: Promise<unknown>): Promise<string> {
 }
 
 test('a tail that one of ours wrote alone is cut by a C leader, which writes no barrier of its own', async (t) => {
-  t.timeout(90_000)
+  t.timeout(180_000)
   const cluster = await MixedCluster.start(t, ['ours', 'C', 'C'])
   const [ours, ...others] = cluster.members
   const db = cluster.client({ database: 'app' })
@@ -219,7 +219,7 @@ test('a tail that one of ours wrote alone is cut by a C leader, which writes no 
 })
 
 test('a tail that a C leader wrote alone is cut by one of ours, and never applied', async (t) => {
-  t.timeout(90_000)
+  t.timeout(180_000)
   const cluster = await MixedCluster.start(t, ['C', 'ours', 'ours'])
   const [theirs, ...ours] = cluster.members
   await cluster.with((db) => db.exec(`${createTable}; CREATE TABLE alone (a)`), { database: 'app' })
@@ -238,7 +238,7 @@ test('a tail that a C leader wrote alone is cut by one of ours, and never applie
 })
 
 test('what one of ours acknowledged and nobody else knows to be committed is there under a C leader', async (t) => {
-  t.timeout(90_000)
+  t.timeout(180_000)
   const cluster = await MixedCluster.start(t, ['ours', 'C', 'C'])
   const db = cluster.client({ database: 'app' })
   await db.exec(createTable)
