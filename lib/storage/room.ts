@@ -50,7 +50,8 @@ export class Room {
   #isLooking = false
   /** Since the last look began: what that has found prepared may be missing again. */
   #hasLackedRoom = false
-  /** Stays set after the first failure, which is the one that is told. */
+  /** Only the first failure is told. */
+  #hasReserveFailed = false
   #reserveTimer: NodeJS.Timeout | undefined
   #timer: NodeJS.Timeout | undefined
   /** The reserve and the relief, one after the other. */
@@ -262,7 +263,8 @@ export class Room {
         this.declareFull(`set ${reserveBytes} bytes aside`)
         return false
       }
-      if (this.#reserveTimer === undefined) onWarning(diskFailed(`set ${reserveBytes} bytes aside`, cause).message)
+      if (!this.#hasReserveFailed) onWarning(diskFailed(`set ${reserveBytes} bytes aside`, cause).message)
+      this.#hasReserveFailed = true
       this.#reserveLater()
       return true
     }
