@@ -74,6 +74,11 @@ export class ReturningRoom {
     return false
   }
 
+  /** One has fitted: what writers got before it says nothing of the next shortage. */
+  onSnapshot(): void {
+    this.#given = undefined
+  }
+
   get #noiseBytes(): number {
     return progressFraction * this.#options.directory.segmentBytes
   }

@@ -102,6 +102,7 @@ export class SnapshotKeeper {
   /** Or the log is being cut. */
   #taking: Promise<void> | undefined
   readonly #headroom: Headroom
+  readonly #returning: ReturningRoom
   /** End of the newest whose trailing entries have gone. */
   #cutAt: Index = 0
   /** The last cut has found no room, which a rename or an unlink may need. */
@@ -127,10 +128,10 @@ export class SnapshotKeeper {
     this.#lastIndex = options.newest?.last.index ?? 0
     this.#growth = this.#drawGrowth()
     void this.#headroom.measure() // a leader may send much before any of it is applied
-    this.#keepReturningRoom()
+    this.#returning = this.#keepReturningRoom()
   }
 
-  #keepReturningRoom(): void {
+  #keepReturningRoom(): ReturningRoom {
     const { directory, pages, disk, raft, clock, onWarning } = this.#options
     const warning = new Seldom()
     const onStep = (missingBytes: number): void => {
@@ -146,6 +147,7 @@ export class SnapshotKeeper {
     directory.room.addPreparer(
       async () => !(await returning.isComing(pages?.awaitsRoom === true ? 0 : this.#owedBytes)),
     )
+    return returning
   }
 
   #drawGrowth(): number {
@@ -250,7 +252,7 @@ export class SnapshotKeeper {
         image.close()
       }
       disk.takePause.reset()
-      this.#isOwed = false
+      this.#oweNone()
       this.#databaseBytes = databaseBytes
       if (!isRunning() || this.#lastIndex >= applied) return
       this.#lastIndex = applied
@@ -330,6 +332,11 @@ export class SnapshotKeeper {
   get #isPausing(): boolean {
     const { disk, clock } = this.#options
     return !disk.takePause.isOver(clock()) && !this.#headroom.isWorthSnapshot(this.#bytesSince - this.#bytesAtNoRoom)
+  }
+
+  #oweNone(): void {
+    this.#isOwed = false
+    this.#returning.onSnapshot()
   }
 
   /** What a snapshot needs that has found no room, if one has. Segments and the reserve come first. */
@@ -510,7 +517,7 @@ export class SnapshotKeeper {
     this.#lastIndex = index
     this.#contentBytes = this.#databaseBytes = stored.contentBytes
     this.#bytesSince = 0
-    this.#isOwed = false
+    this.#oweNone()
     void this.#headroom.measure()
     return true
   }

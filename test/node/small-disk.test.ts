@@ -493,6 +493,25 @@ test.serial('writers that have used up what they got get more after five minutes
   })
 })
 
+test.serial('what writers got before a snapshot that has fitted makes no step of the next room', async (t) => {
+  const cluster = new VirtualCluster()
+  await cluster.run(async () => {
+    const { nodes, disks, load, free } = await filledByLog(cluster, 1)
+    const { platters } = disks[0]!
+    free(400 * KiB)
+    await cluster.world.run(10_000)
+    free(20_000 * KiB)
+    t.is(await load(70), 0)
+    t.is(nodes[0]!.metrics().snapshotsTaken, 1)
+    platters.capacityBytes = platters.usedBytes
+    await load(15)
+    t.is(nodes[0]!.status.disk, 'full')
+    free(400 * KiB)
+    await cluster.world.run(10_000)
+    t.is(nodes[0]!.status.disk, 'good')
+  })
+})
+
 test.serial('a step is enough with which a snapshot fits that compresses well', async (t) => {
   const cluster = new VirtualCluster()
   await cluster.run(async () => {
