@@ -58,8 +58,19 @@ export class Leftovers {
 
   async #remove(files: readonly string[]): Promise<void> {
     for (const [i, file] of files.entries()) {
-      if (i > 0) await Promise.allSettled([this.#disk.syncDirectory(this.#dir)])
+      if (i > 0 && !(await this.#syncBefore(file))) return
       await this.#disk.unlink(file).catch(unlessMissing)
+    }
+  }
+
+  /** False: it is the next start's, for a sync that has failed is never asked again (decision 13). */
+  async #syncBefore(file: string): Promise<boolean> {
+    try {
+      await this.#disk.syncDirectory(this.#dir)
+      return true
+    } catch (cause) {
+      this.#onWarning(diskFailed(`delete ${path.basename(file)} before the next start`, cause).message)
+      return false
     }
   }
 

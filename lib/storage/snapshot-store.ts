@@ -297,11 +297,10 @@ export class DiskSnapshotStore implements SnapshotStore {
 
   dropOlder(): Promise<boolean> {
     return this.#turns.take(async () => {
-      const count = this.#names.length
-      if (count < 2) return false
-      await this.#removeOld(1)
+      if (this.#names.length < 2) return false
+      const isAnyGone = await this.#removeOld(1)
       await this.#usedContent.giveUp()
-      return this.#names.length < count
+      return isAnyGone
     })
   }
 
@@ -458,22 +457,27 @@ export class DiskSnapshotStore implements SnapshotStore {
     })
   }
 
-  /** One that stays only costs room, and is tried again the next time; a start cleans halves. */
-  async #removeOld(kept: number): Promise<void> {
-    const failures: unknown[] = []
-    for (const old of this.#names.slice(0, -kept))
-      await this.#remove(old).then(
-        () => this.#names.splice(this.#names.indexOf(old), 1),
-        (cause: unknown) => failures.push(cause),
-      )
-    if (failures.length > 0) this.#onWarning(diskFailed('delete an old snapshot', failures[0]).message)
+  /** True: some have gone without a failure. */
+  async #removeOld(kept: number): Promise<boolean> {
+    let isAnyGone = false
+    for (const old of this.#names.splice(0, this.#names.length - kept))
+      isAnyGone = (await this.#remove(old)) || isAnyGone
+    return isAnyGone
   }
 
-  /** Or what is left of it. Metadata first: without it the content is no snapshot. */
-  async #remove(old: SnapshotName): Promise<void> {
+  /** Metadata first: without it the content is no snapshot, and a start cleans halves. False: the rest is a leftover. */
+  async #remove(old: SnapshotName): Promise<boolean> {
     const name = snapshotFileName(old)
-    await this.#disk.unlink(path.join(this.#dir, snapshotMetaFileName(old))).catch(unlessMissing)
-    await this.#usedContent.put([path.join(this.#dir, name)], () => !this.#readers.has(name)).catch(unlessMissing)
+    const [meta, content] = [path.join(this.#dir, snapshotMetaFileName(old)), path.join(this.#dir, name)]
+    try {
+      await this.#disk.unlink(meta).catch(unlessMissing)
+      await this.#usedContent.put([content], () => !this.#readers.has(name)).catch(unlessMissing)
+      return true
+    } catch (cause) {
+      this.#onWarning(diskFailed('delete an old snapshot', cause).message)
+      await this.#room.leftovers.discard(meta, content)
+      return false
+    }
   }
 }
 

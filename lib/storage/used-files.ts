@@ -68,7 +68,7 @@ export class UsedFiles {
         renamed.push({ from, to })
       }
     } finally {
-      if (renamed.length > 0) await disk.syncDirectory(dir)
+      if (renamed.length > 0) await this.#syncOrRemove(renamed.map(({ to }) => to))
       for (const { from, to } of renamed)
         if (!isFree(from) || (disk.isOwn !== undefined && !(await disk.isOwn(to)))) await this.#remove(to)
         else if (this.#kept.length < filesMax) this.#kept.push(to)
@@ -76,6 +76,16 @@ export class UsedFiles {
     }
     this.#timer ??= this.#startPeriod()
     this.#free()
+  }
+
+  /** After a power loss they may have their old names again: so they may be neither written nor cut, only deleted. */
+  async #syncOrRemove(renamed: readonly string[]): Promise<void> {
+    try {
+      await this.#options.disk.syncDirectory(this.#options.dir)
+    } catch (error) {
+      for (const file of renamed) await this.#remove(file)
+      throw error
+    }
   }
 
   /**

@@ -63,6 +63,50 @@ for (const [first, file] of [
     }),
   )
 
+for (const calls of [['unlink'], ['rename'], ['rename', 'unlink']])
+  test.serial(
+    `an old snapshot whose ${calls.join(' and ')} has failed goes without a later one`,
+    inVirtualTime(async (t) => {
+      const { disk, opened, warnings, take, named } = await open()
+      for (const index of [2, 3]) await take(index)
+      disk.fault = ({ kind, path }) => (calls.includes(kind) && /snapshot-1-2-/.test(path) ? 'ENOSPC' : undefined)
+      await take(4)
+      t.regex(warnings.join(), /delete an old snapshot/)
+      disk.fault = undefined
+      await pass(leftoversPauseMs)
+      t.deepEqual([named(/snapshot-1-2-/), named(/snapshot/).length], [[], 4])
+      await opened.close()
+    }),
+  )
+
+test.serial(
+  'an old snapshot that has lost its name, but not for sure, is deleted and not written again',
+  inVirtualTime(async (t) => {
+    const { disk, opened, take, named } = await open()
+    for (const index of [2, 3]) await take(index)
+    disk.fault = ({ kind }) => (kind === 'syncDirectory' && named(/tmp-old/).length > 0 ? 'EIO' : undefined)
+    await take(4)
+    t.deepEqual([named(/tmp-old/), named(/snapshot/).length], [[], 4])
+    await opened.close()
+  }),
+)
+
+test.serial(
+  'a file stays if the one before it may come back after a power loss, and nobody asks for that sync again',
+  inVirtualTime(async (t) => {
+    const [disk, warnings] = [new FaultyDisk({ seed: 1 }), [] as string[]]
+    const leftovers = new Leftovers({ disk, dir, onWarning: (text) => warnings.push(text) })
+    const files = ['/data/first', '/data/second']
+    for (const file of files) disk.poke(file, Buffer.alloc(1))
+    disk.fault = ({ kind }) => (kind === 'syncDirectory' ? 'EIO' : undefined)
+    await leftovers.discard(...files)
+    disk.fault = undefined
+    await pass(2 * leftoversPauseMs)
+    t.deepEqual(disk.paths(), ['/data/second'])
+    t.regex(warnings.join('\n'), /^cannot delete second before the next start: .*$/)
+  }),
+)
+
 test.serial(
   'a received snapshot that cannot be deleted is one warning, and goes as soon as its room is wanted',
   inVirtualTime(async (t) => {

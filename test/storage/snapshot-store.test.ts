@@ -386,23 +386,6 @@ test('an older snapshot that cannot be deleted has made no room, and harms no st
   t.deepEqual((await open(disk)).restored.snapshot, at(3))
 })
 
-for (const call of ['unlink', 'rename'])
-  test(`old snapshots whose ${call} has failed go with a later one`, async (t) => {
-    const { disk, opened } = await withEntries(10)
-    for (const index of [2, 3]) await take(opened, index)
-    disk.fault = ({ kind, path: name }) => (kind === call && /snapshot-1-[23]-/.test(name) ? 'ENOSPC' : undefined)
-    const contents = (): string[] =>
-      snapshots(disk)
-        .flatMap((name) => /^snapshot-1-(\d+)-\d+$/.exec(name)?.[1] ?? [])
-        .sort()
-    for (const index of [4, 5, 6]) await take(opened, index)
-    t.deepEqual(contents(), ['2', '3', '5', '6'])
-    t.deepEqual([await opened.snapshots.dropOlder(), contents()], [true, ['2', '3', '6']])
-    disk.fault = undefined
-    await take(opened, 7)
-    t.deepEqual([contents(), snapshots(disk).length], [['6', '7'], 4])
-  })
-
 test('an old snapshot that somebody has deleted to make room is not missed', async (t) => {
   const { disk, opened } = await withEntries(10)
   for (const index of [2, 3, 4]) await take(opened, index)
@@ -546,7 +529,8 @@ test('warnings that come again and again are all passed on, and not all kept', a
   })
   disk.fault = ({ kind, path: file }) => (kind === 'unlink' && file.endsWith('.meta') ? 'EIO' : undefined)
   for (let index = 1; index <= 112; index++) await take(opened, index)
-  t.deepEqual([told, opened.warnings.length], [110, 100])
+  // One for each old snapshot, and one for all that are left over.
+  t.deepEqual([told, opened.warnings.length], [111, 100])
   await opened.close()
 })
 
