@@ -617,10 +617,10 @@ void Connection::set_busy(bool busy) {
   assert(busy_ != busy);
   busy_ = busy;
   if (busy) {
-    database()->AddWorker();
+    database()->mutex().AddWorker();
     return;
   }
-  database()->RemoveWorker();
+  database()->mutex().RemoveWorker();
   cancelled_.store(false, std::memory_order_relaxed);
   if (active_ == nullptr) dqlite_clear_interrupt(db_);  // it has compiled; else Finish does this
   for (sqlite3_stmt* handle : to_finalize_) sqlite3_finalize(handle);

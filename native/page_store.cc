@@ -212,27 +212,32 @@ class MemoryPageStore final : public PageStore {
 std::unique_ptr<PageStore> MakeMemoryPageStore() { return std::make_unique<MemoryPageStore>(); }
 
 PageRef PageTable::Set(uint32_t page_number, PageRef ref) {
-  const uint32_t leaf = (page_number - 1) / kLeafPages;
-  if (leaf >= leaves_.size()) leaves_.resize(leaf + 1);
-  if (leaves_[leaf] == nullptr) leaves_[leaf] = std::make_unique<std::array<PageRef, kLeafPages>>();
-  PageRef& place = (*leaves_[leaf])[(page_number - 1) % kLeafPages];
-  const PageRef before = place;
-  place = ref;
+  const uint32_t index = (page_number - 1) / kLeafPages;
+  Leaf* leaf = LeafAt(index);
+  if (leaf == nullptr) {
+    while (leaves_.size() <= index) leaves_.push_back(nullptr);
+    leaf = owned_.emplace_back(std::make_unique<Leaf>()).get();
+    __atomic_store_n(&leaves_[index], leaf, __ATOMIC_RELEASE);
+  }
+  highest_ = std::max(highest_, page_number);
+  // No exchange, which would be dearer: only one thread writes.
+  std::atomic<PageRef>& place = (*leaf)[(page_number - 1) % kLeafPages];
+  const PageRef before = place.load(std::memory_order_relaxed);
+  place.store(ref, std::memory_order_release);
   return before;
 }
 
 void PageTable::CutAbove(uint32_t page_number, std::vector<PageRef>* cut) {
-  const uint32_t first_leaf = page_number / kLeafPages;
-  for (uint32_t leaf = first_leaf; leaf < leaves_.size(); leaf++) {
-    if (leaves_[leaf] == nullptr) continue;
-    for (uint32_t i = leaf == first_leaf ? page_number % kLeafPages : 0; i < kLeafPages; i++) {
-      PageRef& place = (*leaves_[leaf])[i];
-      if (place != kNoPage) cut->push_back(place);
-      place = kNoPage;
+  if (highest_ <= page_number) return;
+  const uint32_t first = page_number / kLeafPages;
+  for (uint32_t index = first; index <= (highest_ - 1) / kLeafPages; index++) {
+    Leaf* const leaf = LeafAt(index);
+    for (uint32_t i = index == first ? page_number % kLeafPages : 0; leaf != nullptr && i < kLeafPages; i++) {
+      if (const PageRef ref = (*leaf)[i].load(std::memory_order_relaxed); ref != kNoPage) cut->push_back(ref);
+      (*leaf)[i].store(kNoPage, std::memory_order_relaxed);
     }
   }
-  const size_t leaves = (static_cast<size_t>(page_number) + kLeafPages - 1) / kLeafPages;
-  if (leaves < leaves_.size()) leaves_.resize(leaves);
+  highest_ = page_number;
 }
 
 }  // namespace vfs

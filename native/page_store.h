@@ -2,9 +2,12 @@
 #pragma once
 
 #include <array>
+#include <atomic>
 #include <cstdint>
 #include <memory>
 #include <vector>
+
+#include "stable_vector.h"
 
 namespace vfs {
 
@@ -54,19 +57,26 @@ std::unique_ptr<PageStore> MakeMemoryPageStore();
 // Page number → image. Sparse, so that a wild page number costs little.
 class PageTable {
  public:
+  // Any thread, also beside Set and CutAbove.
   PageRef Get(uint32_t page_number) const {
-    const uint32_t leaf = (page_number - 1) / kLeafPages;
-    if (leaf >= leaves_.size() || leaves_[leaf] == nullptr) return kNoPage;
-    return (*leaves_[leaf])[(page_number - 1) % kLeafPages];
+    const Leaf* const leaf = LeafAt((page_number - 1) / kLeafPages);
+    return leaf == nullptr ? kNoPage : (*leaf)[(page_number - 1) % kLeafPages].load(std::memory_order_acquire);
   }
   // Returns what was there before.
   PageRef Set(uint32_t page_number, PageRef ref);
-  // Forgets the pages above, and adds the images that they had to `cut`.
+  // Forgets the pages above, and adds the images that they had to `cut`. The table keeps its size: 8 bytes a page.
   void CutAbove(uint32_t page_number, std::vector<PageRef>* cut);
 
  private:
   static constexpr uint32_t kLeafPages = 1024;
-  std::vector<std::unique_ptr<std::array<PageRef, kLeafPages>>> leaves_;
+  using Leaf = std::array<std::atomic<PageRef>, kLeafPages>;
+  Leaf* LeafAt(uint32_t index) const {
+    return index < leaves_.size() ? __atomic_load_n(&leaves_[index], __ATOMIC_ACQUIRE) : nullptr;
+  }
+
+  StableVector<Leaf*> leaves_;
+  std::vector<std::unique_ptr<Leaf>> owned_;  // the same, without the gaps
+  uint32_t highest_ = 0;                      // no page above it has an image
 };
 
 }  // namespace vfs

@@ -139,9 +139,7 @@ struct VfsMethods {
     return SQLITE_OK;
   }
   static uint32_t NewestFrameAtMost(sqlite3_file* file, uint32_t page_number) {
-    const Database* database = DatabaseOf(file);
-    const WorkerGuard guard(database->mutex_);
-    return database->NewestFrameAtMost(page_number);
+    return DatabaseOf(file)->NewestFrameAtMost(page_number);
   }
 };
 

@@ -128,14 +128,14 @@ TEST(AFrameStaysInMemoryWhileItIsRead) {
     mprotect(target, wal::kPageBytes, PROT_READ | PROT_WRITE);
   };
   sigaction(SIGSEGV, &hold, &before);
-  node->AddWorker();
+  node->mutex().AddWorker();
   std::thread worker([&] { CHECK(log->pMethods->xRead(log, target, wal::kPageBytes, last) == SQLITE_OK); });
   held.acquire();
   node->CheckpointPart(4096);
   Insert(node, *writer, 20);
   replaced.release();
   worker.join();
-  node->RemoveWorker();
+  node->mutex().RemoveWorker();
   sigaction(SIGSEGV, &before, nullptr);
   CHECK(node->PagesOnDisk() >= 10 && expected == std::string_view(static_cast<char*>(target), wal::kPageBytes));
   munmap(target, wal::kPageBytes);

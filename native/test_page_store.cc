@@ -8,6 +8,7 @@
 
 #include "native_test.h"
 #include "page_store.h"
+#include "stable_vector.h"
 
 #ifdef __SANITIZE_ADDRESS__
 TEST(TheSanitizerKnowsOfAPageThatIsFreed) {
@@ -18,6 +19,37 @@ TEST(TheSanitizerKnowsOfAPageThatIsFreed) {
   CHECK(__asan_address_is_poisoned(reinterpret_cast<void*>(ref)));
 }
 #endif
+
+TEST(ElementsOfAStableVectorStayWhereTheyAre) {
+  StableVector<size_t> vector;
+  std::vector<const size_t*> places;
+  for (const size_t kept_count_max : {size_t{0}, size_t{1000}, size_t{100}}) {
+    for (size_t i = 0; i < 5000; i++) {
+      vector.push_back(i);
+      places.push_back(&vector.back());
+    }
+    for (size_t i = 0; i < 5000; i++) CHECK(&vector[i] == places[i] && vector[i] == i);
+    vector.Clear(kept_count_max);
+    places.clear();
+    CHECK(vector.empty());
+  }
+}
+
+TEST(APageTableForgetsExactlyThePagesAbove) {
+  const std::vector<uint32_t> numbers{1, 1023, 1024, 1025, 2048, 2049, 70'000, 20'000'000};
+  vfs::PageTable table;
+  for (const uint32_t last : numbers) {
+    for (const uint32_t number : numbers) CHECK(table.Set(number, number) == (number < last ? number : vfs::kNoPage));
+    std::vector<vfs::PageRef> cut, above;
+    table.CutAbove(last, &cut);
+    for (const uint32_t number : numbers) {
+      CHECK(table.Get(number) == (number <= last ? number : vfs::kNoPage));
+      if (number > last) above.push_back(number);
+    }
+    CHECK(cut == above);
+  }
+  CHECK(table.Get(5000) == vfs::kNoPage && table.Get(UINT32_MAX) == vfs::kNoPage);
+}
 
 TEST(PagesAreGivenBack) {
   auto store = vfs::MakeMemoryPageStore();

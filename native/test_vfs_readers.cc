@@ -1,9 +1,13 @@
 // Tests of readers beside writers and checkpoints: each keeps its view, and what none of them sees is freed.
 #include <algorithm>
+#include <chrono>
 #include <functional>
+#include <future>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
+#include <thread>
 #include <vector>
 
 #include "test_vfs_support.h"
@@ -231,6 +235,82 @@ TEST(BehindALongReaderAPageIsNotLookedForInEveryRegion) {
   }
   CHECK(Query(*early, "SELECT a FROM warm") == "2\n");
   CheckImage(leader.Image());
+}
+
+namespace {
+
+// Counts the rows of `t` through SQLite alone, from pages that are in no cache. Any thread.
+class Scanner {
+ public:
+  explicit Scanner(const TestNode& node) {
+    connection_ = node.Connect([this](sqlite3* db, engine::Connection*) {
+      db_ = db;
+      return std::string();
+    });
+    CHECK(Exec(*connection_, "BEGIN").empty());
+  }
+  std::string Scan() {
+    sqlite3_db_release_memory(db_);
+    std::string answer;
+    const auto keep = [](void* out, int, char** values, char**) {
+      *static_cast<std::string*>(out) = values[0];
+      return 0;
+    };
+    CHECK(sqlite3_exec(db_, "SELECT count(*) || '|' || sum(i) FROM t", keep, &answer, nullptr) == SQLITE_OK);
+    return answer;
+  }
+
+ private:
+  std::shared_ptr<engine::Connection> connection_;
+  sqlite3* db_ = nullptr;
+};
+
+void AddRows(const TestNode& node, engine::Connection& writer, int rows) {
+  CHECK(ExecAnywhere(writer, "INSERT INTO t SELECT 1, zeroblob(4000) FROM (" + Big(rows) + ")").empty() && node->Publish());
+}
+
+}  // namespace
+
+// So it cannot lose its processor with it.
+TEST(AReaderFindsItsPagesWithoutTheMutex) {
+  TestNode node;
+  auto writer = node.Connect();
+  CHECK(Exec(*writer, "CREATE TABLE t(i, s)").empty() && node->Publish());
+  AddRows(node, *writer, 1000);
+  CHECK(node->Checkpoint());
+  AddRows(node, *writer, 5000);
+  CHECK(node->frames() > wal::kRegionFrames);
+  Scanner scanner(node);
+  CHECK(scanner.Scan() == "6000|6000");
+  node->mutex().AddWorker();
+  std::optional<vfs::WorkerGuard> guard(node->mutex());
+  auto answer = std::async(std::launch::async, [&] { return scanner.Scan(); });
+  const bool has_ended = answer.wait_for(std::chrono::minutes(1)) == std::future_status::ready;
+  guard.reset();
+  CHECK(answer.get() == "6000|6000" && has_ended);
+  node->mutex().RemoveWorker();
+}
+
+TEST_ON_BOTH_STORES(AReaderOnAnotherThreadKeepsItsViewWhileTheTablesOfPagesGrow) {
+  TestNode node;
+  auto writer = node.Connect();
+  CHECK(Exec(*writer, "CREATE TABLE t(i, s)").empty() && node->Publish());
+  node->mutex().AddWorker();
+  for (int rows = 0, more = 8; more <= 4096; rows += more, more *= 2) {
+    AddRows(node, *writer, more);
+    Scanner scanner(node);
+    const std::string seen = scanner.Scan();
+    CHECK(seen == std::to_string(rows + more) + "|" + std::to_string(rows + more));
+    const std::jthread reader([&](const std::stop_token& stop) {
+      do CHECK(scanner.Scan() == seen);
+      while (!stop.stop_requested());
+    });
+    while (node->CheckpointPart(64) == vfs::Progress::kMore) {
+    }
+    for (const char* sql : {"UPDATE t SET i = 2", "UPDATE t SET i = 1"}) CHECK(ExecAnywhere(*writer, sql).empty() && node->Publish());
+    node->CheckpointPart(UINT32_MAX);
+  }
+  node->mutex().RemoveWorker();
 }
 
 TEST(ACheckpointNeedsQuiet) {

@@ -16,6 +16,8 @@
 // would lock it some fifty times for nobody. Page images are read outside of it: an image is never changed or freed while
 // somebody may read it, because
 // frames are only written by the holder of the write lock, above SPEC, and only freed when no view in use has them.
+// For the same reason they are found outside of it, in tables that never move. A worker has a low priority: one that took the mutex
+// for each page would often lose its processor with it, and on a busy machine the loop would wait for hundreds of milliseconds.
 //
 // With a PageFile, the checkpoint moves images of published frames to the disk, also under readers. So there a frame
 // that is in memory is read inside the mutex. Main pages stay where they are. What is not published, and page 1, is always
@@ -35,6 +37,7 @@
 #include "checksum.h"
 #include "page_store.h"
 #include "sqlite3.h"
+#include "stable_vector.h"
 #include "wal.h"
 
 namespace vfs {
@@ -161,9 +164,8 @@ class Database {
   void EndWorkerCommits();
   bool MayHaveUnannounced() const;  // SPEC has, or may get at any moment, a transaction that nobody can wait for yet
   bool HasUnannounced() const;      // it has one: SQLite may have shown it
-  // A worker is about to get one of the connections, or has given it back.
-  void AddWorker() { mutex_.AddWorker(); }
-  void RemoveWorker() { mutex_.RemoveWorker(); }
+  // It must be told when a worker is about to get one of the connections, and when that has given it back.
+  WorkerMutex& mutex() { return mutex_; }
 
   // --- follower. A whole FRAMES command; nullptr or what is wrong with it. Changes nothing when it is refused.
   const char* Apply(const uint8_t* command, size_t bytes);
@@ -238,6 +240,7 @@ class Database {
   int Lock(File* file, int first, int count, int flags);
   void UnlockAll(File* file);
   int CommitDeletion(File* file);
+  uint32_t NewestFrameAtMost(uint32_t page_number) const;  // no later frame has this page, in any view that has begun
   // Wherever it is. False: the disk has failed.
   [[nodiscard]] bool ReadImage(PageRef ref, uint32_t offset, uint32_t bytes, uint8_t* out) const {
     if (IsOnDisk(ref)) return store_->ReadFromDisk(ref, offset, bytes, out);
@@ -253,7 +256,6 @@ class Database {
   bool IndexFrame(uint32_t frame, uint32_t page_number);
   void CleanIndex(uint32_t max_frame);
   uint32_t FindFrame(uint32_t page_number, uint32_t max_frame) const;  // 0: not in the WAL
-  uint32_t NewestFrameAtMost(uint32_t page_number) const;  // no later frame has this page, in any view
   void NoteNewest(uint32_t frame, uint32_t page_number);
   bool IsDeletedIn(const wal::IndexHeader& view) const;
   void CutFrames(uint32_t count);
@@ -288,7 +290,7 @@ class Database {
   std::unique_ptr<PageStore> store_;
   PageTable main_;
   uint32_t main_pages_ = 1;  // size of the main file
-  std::vector<Frame> frames_;
+  StableVector<Frame> frames_;
   uint8_t wal_header_[wal::kHeaderBytes] = {};
   std::vector<std::unique_ptr<uint8_t[]>> regions_;
   // Page number → the highest frame that has had it, even if that was cut since. Only behind region 0: a short log pays nothing.

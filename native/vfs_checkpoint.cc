@@ -205,8 +205,7 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   paged_out_ = 0;
   sweep_ = {};
   newest_ = {};
-  frames_.clear();
-  if (frames_.capacity() > 16 * wal::kRegionFrames) frames_.shrink_to_fit();
+  frames_.Clear(16 * wal::kRegionFrames);
   CutMainPages(spec_.pages);
   IndexHeader header = spec_;
   header.max_frame = 0;

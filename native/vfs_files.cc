@@ -1,6 +1,7 @@
 // See vfs.h. Here: what SQLite reads, writes and locks, as if a database were its three files. Any thread.
 #include <algorithm>
 #include <cstring>
+#include <optional>
 
 #include "vfs.h"
 
@@ -22,16 +23,10 @@ int Database::ReadMain(uint64_t offset, int bytes, uint8_t* out) {
   const uint64_t page = offset / kPageBytes + 1;
   const uint32_t within = static_cast<uint32_t>(offset % kPageBytes);
   if (within + static_cast<uint32_t>(bytes) > kPageBytes) return SQLITE_IOERR_READ;  // SQLite reads no more than a page
-  PageRef ref = kNoPage;
-  bool exists;
-  {
-    const WorkerGuard guard(mutex_);
-    exists = page <= main_pages_;
-    if (exists) ref = main_.Get(static_cast<uint32_t>(page));
-  }
+  const PageRef ref = page <= UINT32_MAX ? main_.Get(static_cast<uint32_t>(page)) : kNoPage;
   if (ref == kNoPage) {
     std::memset(out, 0, static_cast<size_t>(bytes));
-    return exists ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
+    return offset < static_cast<uint64_t>(MainBytes()) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
   }
   return ReadImage(ref, within, static_cast<uint32_t>(bytes), out) ? SQLITE_OK : kUnreadable;
 }
@@ -48,28 +43,23 @@ int Database::ReadWal(uint64_t offset, int bytes, uint8_t* out) {
   const uint64_t index = (offset - wal::kHeaderBytes) / wal::kFrameBytes;
   uint32_t within = static_cast<uint32_t>((offset - wal::kHeaderBytes) % wal::kFrameBytes);
   if (within + left > wal::kFrameBytes) return SQLITE_IOERR_READ;
-  PageRef ref;
-  {
-    const WorkerGuard guard(mutex_);
-    if (index >= frames_.size() || frames_[index].page == kNoPage) {
-      std::memset(out, 0, left);
-      return SQLITE_IOERR_SHORT_READ;
-    }
-    if (within < wal::kFrameHeaderBytes) {
-      const uint32_t part = std::min(left, wal::kFrameHeaderBytes - within);
-      std::memcpy(out, frames_[index].header + within, part);
-      out += part;
-      within += part;
-      left -= part;
-    }
-    if (left == 0) return SQLITE_OK;
-    ref = frames_[index].page;
-    // PageOut may free it as soon as the mutex is.
-    if (options_.page_file != nullptr && !IsOnDisk(ref)) {
-      store_->Read(ref, within - wal::kFrameHeaderBytes, left, out);
-      return SQLITE_OK;
-    }
+  // PageOut may rename and free an image in memory at any time.
+  std::optional<WorkerGuard> guard;
+  if (options_.page_file != nullptr) guard.emplace(mutex_);
+  const PageRef ref = index < frames_.size() ? frames_[index].page : kNoPage;
+  if (ref == kNoPage) {
+    std::memset(out, 0, left);
+    return SQLITE_IOERR_SHORT_READ;
   }
+  if (within < wal::kFrameHeaderBytes) {
+    const uint32_t part = std::min(left, wal::kFrameHeaderBytes - within);
+    std::memcpy(out, frames_[index].header + within, part);
+    out += part;
+    within += part;
+    left -= part;
+  }
+  if (left == 0) return SQLITE_OK;
+  if (IsOnDisk(ref)) guard.reset();
   return ReadImage(ref, within - wal::kFrameHeaderBytes, left, out) ? SQLITE_OK : kUnreadable;
 }
 
