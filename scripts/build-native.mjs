@@ -142,6 +142,8 @@ function testSanitizedAddon() {
 // two headers of a wal-index without a lock, and compares them. V8 ends jobs of its own, and looks up what it traces, also in calls of the addon.
 const noRaces =
   /Location is file descriptor|#[12] (walIndexTryHdr|walTryBeginRead) |#1 v8::platform::(DefaultJobState|tracing)::/
+// The VFS reads one aligned word of that header, the end of the log, while a worker's commit may copy it: old or new will do.
+const isEndOfLogRead = (report) => /#[12] walIndexWriteHdr /.test(report) && /atomic read of size 4 /i.test(report)
 // A pool joins a thread that has ended idle at its next job, or when it stops. `process.exit` comes before either.
 const endedIdle = /WARNING: ThreadSanitizer: thread leak .*#2 WorkerPool::Summon\(/s
 
@@ -184,7 +186,9 @@ export function racesOf(addon, reports) {
         .some((frame) => frame.includes('dqlite.node')),
     )
     .filter((report) => !isWithinV8(report) && !isNumberReused(report))
-  return withNames(suspects, addon).filter((report) => !noRaces.test(report) && !endedIdle.test(report))
+  return withNames(suspects, addon).filter(
+    (report) => !noRaces.test(report) && !isEndOfLogRead(report) && !endedIdle.test(report),
+  )
 }
 
 function failAtRaces(dir, addon) {

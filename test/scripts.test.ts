@@ -245,6 +245,7 @@ test("of TSan's reports those count in which the addon has made an access, or ha
   const zone = [tsan('free'), node('v8::internal::Zone::~Zone()'), addon('Tell')]
   const compiler = [tsan('malloc'), node('v8::internal::AllocAtLeastWithRetry(unsigned long)')]
   const store = [tsan('memcpy'), addon('MemoryPageStore::Add')]
+  const header = race([tsan('memcpy'), addon('walIndexWriteHdr')], store)
   for (const [what, counts, report] of [
     ['two threads of the addon', true, race(store, [addon('MemoryPageStore::Read')], "Thread T9 'dqlite'")],
     ['the addon beside a thread of V8', true, race(store, compiler)],
@@ -259,6 +260,8 @@ test("of TSan's reports those count in which the addon has made an access, or ha
     ['Node with itself', false, race([node('uv_run')], [node('uv_async_send')], `created by:\n${stack(store)}`)],
     ['a number that is used again', false, race([tsan('open'), addon('Open')], [tsan('pipe2'), node('uv_pipe')])],
     ['the header of a wal-index', false, race([tsan('memcpy'), addon('walIndexTryHdr')], store)],
+    ['two who write that header', true, header],
+    ['who reads the end of the log there', false, header.replace('write of size 8', 'atomic read of size 4')],
   ] as const)
     t.is(racesOf('/nowhere', [report]).length, Number(counts), what)
 })
