@@ -2,6 +2,7 @@
 // they are. Does not know what those are, nor who agrees on which of them stay.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <atomic>
 #include <bit>
@@ -46,11 +47,12 @@ class StableVector {
     (*this)[index] = value;
     size_.store(index + 1, std::memory_order_release);
   }
+  // These two free nothing.
   void pop_back() { size_.store(size() - 1, std::memory_order_release); }
-  // Not beside readers. Keeps the memory of so many elements at most.
-  void Clear(size_t kept_count_max) {
-    size_.store(0, std::memory_order_relaxed);
-    for (size_t segment = SegmentOf(kept_count_max); segment < segments_.size(); segment++) segments_[segment].reset();
+  void clear() { size_.store(0, std::memory_order_release); }
+  size_t capacity() const {
+    const auto segments = std::ranges::count_if(segments_, [](const auto& segment) { return segment != nullptr; });
+    return (kFirstCount << segments) - kFirstCount;
   }
 
  private:

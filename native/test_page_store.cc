@@ -23,16 +23,16 @@ TEST(TheSanitizerKnowsOfAPageThatIsFreed) {
 TEST(ElementsOfAStableVectorStayWhereTheyAre) {
   StableVector<size_t> vector;
   std::vector<const size_t*> places;
-  for (const size_t kept_count_max : {size_t{0}, size_t{1000}, size_t{100}}) {
-    for (size_t i = 0; i < 5000; i++) {
-      vector.push_back(i);
-      places.push_back(&vector.back());
-    }
-    for (size_t i = 0; i < 5000; i++) CHECK(&vector[i] == places[i] && vector[i] == i);
-    vector.Clear(kept_count_max);
-    places.clear();
-    CHECK(vector.empty());
+  for (size_t i = 0; i < 5000; i++) {
+    vector.push_back(i);
+    places.push_back(&vector.back());
+    CHECK(vector.capacity() >= vector.size() && vector.capacity() < 2 * vector.size() + 16);
   }
+  for (size_t i = 0; i < 5000; i++) CHECK(&vector[i] == places[i] && vector[i] == i);
+  vector.clear();
+  CHECK(vector.empty() && vector.capacity() >= 5000);
+  vector = {};
+  CHECK(vector.capacity() == 0);
 }
 
 TEST(APageTableForgetsExactlyThePagesAbove) {

@@ -11,17 +11,17 @@
 //   frames   1 ………… PUB.max_frame ………… SPEC.max_frame ………… written by the open transaction
 //              published            captured               (cut when it rolls back)
 //
-// Threads: SQLite calls the VFS from the loop and from workers, so whatever both may touch is behind Database's one
+// Threads: SQLite calls the VFS from the loop and from workers, so whatever both may touch is changed behind Database's one
 // mutex. It is only locked while a worker has one of the connections: otherwise there is the loop alone, and a commit
 // would lock it some fifty times for nobody. Page images are read outside of it: an image is never changed or freed while
 // somebody may read it, because
 // frames are only written by the holder of the write lock, above SPEC, and only freed when no view in use has them.
-// For the same reason they are found outside of it, in tables that never move. A worker has a low priority: one that took the mutex
-// for each page would often lose its processor with it, and on a busy machine the loop would wait for hundreds of milliseconds.
+// For the same reason they are found outside of it: main_, frames_ and newest_ never move. A worker has a low priority: one that took
+// the mutex for each page would often lose its processor with it, and on a busy machine the loop would wait for hundreds of milliseconds.
 //
 // With a PageFile, the checkpoint moves images of published frames to the disk, also under readers. So there a frame
-// that is in memory is read inside the mutex. Main pages stay where they are. What is not published, and page 1, is always
-// in memory: writing frames, capturing and applying never meet the disk.
+// is found inside the mutex, and read there if it is in memory. Main pages stay where they are. What is not published, and page 1,
+// is always in memory: writing frames, capturing and applying never meet the disk.
 #pragma once
 
 #include <atomic>

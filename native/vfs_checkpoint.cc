@@ -204,8 +204,10 @@ Progress Database::CheckpointPart(uint32_t frames_max) {
   backfilled_ = 0;
   paged_out_ = 0;
   sweep_ = {};
+  // Who reads these two outside of the mutex holds a READ lock, and now nobody does.
   newest_ = {};
-  frames_.Clear(16 * wal::kRegionFrames);
+  frames_.clear();
+  if (frames_.capacity() > 16 * wal::kRegionFrames) frames_ = {};
   CutMainPages(spec_.pages);
   IndexHeader header = spec_;
   header.max_frame = 0;
