@@ -24,15 +24,16 @@ export class Leftovers {
     this.#onWarning = onWarning
   }
 
-  /** Their names must never be used again. Each stays as long as the one before it does. Never rejects. */
-  async discard(...files: string[]): Promise<void> {
+  /** Their names must never be used again. Each stays as long as the one before it does. True: all have gone. Never rejects. */
+  async discard(...files: string[]): Promise<boolean> {
     try {
-      await this.#remove(files)
+      return await this.#remove(files)
     } catch (cause) {
       // Once for a spell of failures.
       if (this.#left.size === 0) this.#onWarning(diskFailed(`delete ${path.basename(files[0]!)}`, cause).message)
       this.#left.add(files)
       this.#sweepLater()
+      return false
     }
   }
 
@@ -41,8 +42,10 @@ export class Leftovers {
     return this.#sweeps.take(async () => {
       let isAnyGone = false
       for (const files of this.#isClosed ? [] : [...this.#left]) {
-        const [{ status }] = await Promise.allSettled([this.#remove(files)])
-        if (status === 'fulfilled') isAnyGone = this.#left.delete(files)
+        const [removed] = await Promise.allSettled([this.#remove(files)])
+        if (removed.status === 'rejected') continue
+        this.#left.delete(files)
+        isAnyGone ||= removed.value
       }
       this.#sweepLater()
       return isAnyGone
@@ -56,14 +59,15 @@ export class Leftovers {
     await this.#sweeps.settled
   }
 
-  async #remove(files: readonly string[]): Promise<void> {
+  /** False: the rest is the next start's, for a sync that has failed here is not asked again (decision 13). */
+  async #remove(files: readonly string[]): Promise<boolean> {
     for (const [i, file] of files.entries()) {
-      if (i > 0 && !(await this.#syncBefore(file))) return
+      if (i > 0 && !(await this.#syncBefore(file))) return false
       await this.#disk.unlink(file).catch(unlessMissing)
     }
+    return true
   }
 
-  /** False: it is the next start's, for a sync that has failed is never asked again (decision 13). */
   async #syncBefore(file: string): Promise<boolean> {
     try {
       await this.#disk.syncDirectory(this.#dir)

@@ -150,7 +150,7 @@ export class DiskSnapshotStore implements SnapshotStore {
   readonly #room: Room
   readonly #bytesPerSecondMax: number
   readonly #onWarning: (text: string) => void
-  /** All on disk, oldest first. */
+  /** All that are kept, oldest first. */
   #names: SnapshotName[]
   #newest: StoredSnapshot | undefined
   /** Writers of snapshots, one after the other. */
@@ -250,7 +250,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     return {
       description,
       install: () => this.#install(description, contentBytes, temporary),
-      discard: () => this.#room.leftovers.discard(temporary),
+      discard: async () => void (await this.#room.leftovers.discard(temporary)),
     }
   }
 
@@ -457,7 +457,7 @@ export class DiskSnapshotStore implements SnapshotStore {
     })
   }
 
-  /** True: some have gone without a failure. */
+  /** True: some have gone. */
   async #removeOld(kept: number): Promise<boolean> {
     let isAnyGone = false
     for (const old of this.#names.splice(0, this.#names.length - kept))
@@ -475,8 +475,7 @@ export class DiskSnapshotStore implements SnapshotStore {
       return true
     } catch (cause) {
       this.#onWarning(diskFailed('delete an old snapshot', cause).message)
-      await this.#room.leftovers.discard(meta, content)
-      return false
+      return this.#room.leftovers.discard(meta, content)
     }
   }
 }

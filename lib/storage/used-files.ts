@@ -170,8 +170,8 @@ export class UsedFiles {
     })
   }
 
-  #remove(file: string): Promise<void> {
-    return this.#options.leftovers.discard(file)
+  async #remove(file: string): Promise<void> {
+    await this.#options.leftovers.discard(file)
   }
 
   #warnUnlessMissing(file: string, cause: unknown): void {

@@ -386,6 +386,14 @@ test('an older snapshot that cannot be deleted has made no room, and harms no st
   t.deepEqual((await open(disk)).restored.snapshot, at(3))
 })
 
+test('an older snapshot makes room also where a new name would need some', async (t) => {
+  const { disk, opened } = await withEntries(10)
+  for (const index of [2, 3]) await take(opened, index)
+  disk.fault = ({ kind }) => (kind === 'rename' ? 'ENOSPC' : undefined)
+  t.deepEqual([await opened.snapshots.dropOlder(), snapshots(disk).length], [true, 2])
+  await opened.close()
+})
+
 test('an old snapshot that somebody has deleted to make room is not missed', async (t) => {
   const { disk, opened } = await withEntries(10)
   for (const index of [2, 3, 4]) await take(opened, index)
