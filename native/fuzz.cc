@@ -24,7 +24,7 @@
 
 namespace {
 
-constexpr unsigned kHangSeconds = 60;  // by the clock, to notice a deadlock too: an input of a second took over 20 on a busy machine
+constexpr unsigned kHangSeconds = 60;  // by the clock, to notice a deadlock too: an input of 2 s took over 20 on a busy machine
 constexpr size_t kPlaces = 1 << 16;
 
 FuzzTarget* targets = nullptr;

@@ -21,11 +21,8 @@ import type { NodeOptions } from '../../lib/node/node-options.js'
 import { Node } from '../../lib/node/node.js'
 import { startOwnCluster } from '../support/cluster.js'
 import { dqlite, dqliteIn, dqliteWith } from '../support/command.js'
-import { fewAtOnce } from '../support/few-at-once.js'
 import { startNodes } from '../support/nodes.js'
 import { temporaryDirectory } from '../support/temporary.js'
-
-fewAtOnce()
 
 // Members and restores are in this process: all at once they keep its loop from answering within the time limits.
 const test = anyTest.serial

@@ -15,7 +15,7 @@ const imports = `
   import { Engine } from ${JSON.stringify(engine.href)}
   import { endless, exec, execOnWorker, query, queryOnWorker, replicate } from ${JSON.stringify(support.href)}
 `
-/** Ends a process that hangs. Under TSan the slowest takes over 20 s alone, and they all run at once. */
+/** Ends a process that hangs. Under TSan the slowest takes over 20 s alone, and several run at once. */
 const hungAfterMs = 180_000
 const node = (source: string, ...flags: string[]): Promise<{ stdout: string; stderr: string }> =>
   run(process.execPath, [...flags, '--input-type=module', '--eval', imports + source], { timeout: hungAfterMs })
