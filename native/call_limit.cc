@@ -27,13 +27,14 @@ bool CallLimit::Prepare() {
 }
 
 CallLimit::~CallLimit() {
-  if (!watcher_.joinable()) return;
-  {
-    const std::lock_guard guard(mutex_);
-    stopping_ = true;
-    wakes_.NotifyAll();
-  }
-  watcher_.join();
+  Lift();
+  if (watcher_.joinable()) watcher_.join();
+}
+
+void CallLimit::Lift() {
+  const std::lock_guard guard(mutex_);
+  stopping_ = true;
+  wakes_.NotifyAll();
 }
 
 void CallLimit::Begin() {

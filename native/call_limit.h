@@ -15,7 +15,7 @@
 
 class CallLimit {
  public:
-  // On the thread whose calls it limits, as are Prepare, Begin, End and the destructor.
+  // On the thread whose calls it limits, as is all that is public.
   explicit CallLimit(int ms_max);
   ~CallLimit();
   CallLimit(const CallLimit&) = delete;
@@ -27,6 +27,8 @@ class CallLimit {
   bool End();    // true: it was ended, and what it gave means nothing
   // After End has said true. It has taken back every request to end JavaScript, also one of Node's: this makes that again.
   void EndAll() { terminate_(isolate_); }
+  // No call is ended any more, nor the one that is under way.
+  void Lift();
 
  private:
   // Of call_: the number of the call, and in its lowest bits how it stands.

@@ -225,6 +225,11 @@ napi_value EngineServeCalls(const Call& call) {
   if (!core->is_stopped()) core->functions->Serve();
   return call.Undefined();
 }
+napi_value EngineLiftCallLimit(const Call& call) {
+  const EngineCore* core = call.Self<EngineObject>()->core.get();
+  if (core->functions != nullptr) core->functions->LiftLimit();
+  return call.Undefined();
+}
 napi_value EngineIsCalling(const Call& call) {
   const EngineCore* core = call.Self<EngineObject>()->core.get();
   return call.FromBool(core->functions != nullptr && core->functions->is_calling());
@@ -907,6 +912,7 @@ void InitEngine(Napi::Env napi, Napi::Object exports) {
           Method("addExtension", Export<EngineAddExtension>),
           Method("addFunctions", Export<EngineAddFunctions>),
           Method("serveCalls", Export<EngineServeCalls>),
+          Method("liftCallLimit", Export<EngineLiftCallLimit>),
           Method("isCalling", Export<EngineIsCalling>),
           Method("trim", Export<EngineTrim>),
           Method("setClock", Export<EngineSetClock>),

@@ -260,6 +260,10 @@ bool SqlFunctions::Call(const Function& function, const Question& question, Grou
 
 // Appends to arguments_.
 bool SqlFunctions::ToJavaScript(const Function& function, const Question& question, std::string* problem) {
+  const auto lacks_memory = [problem] {
+    *problem = "out of memory";
+    return false;
+  };
   for (int i = 0; i < question.count; i++) {
     sqlite3_value* value = question.values[i];
     napi_value converted = nullptr;
@@ -283,13 +287,16 @@ bool SqlFunctions::ToJavaScript(const Function& function, const Question& questi
         break;
       case SQLITE_TEXT: {
         const char* text = reinterpret_cast<const char*>(sqlite3_value_text(value));
+        if (text == nullptr) return lacks_memory();
         status = napi_create_string_utf8(env_, text, static_cast<size_t>(sqlite3_value_bytes(value)), &converted);
         break;
       }
       case SQLITE_BLOB: {
         // A copy: JavaScript may keep it.
-        const void* bytes = sqlite3_value_blob(value);
-        status = napi_create_buffer_copy(env_, static_cast<size_t>(sqlite3_value_bytes(value)), bytes, nullptr, &converted);
+        const auto length = static_cast<size_t>(sqlite3_value_bytes(value));
+        const void* bytes = sqlite3_value_blob(value);  // the zeros of a zeroblob() are made now
+        if (bytes == nullptr && length > 0) return lacks_memory();
+        status = napi_create_buffer_copy(env_, length, bytes, nullptr, &converted);
         break;
       }
       default:

@@ -46,6 +46,7 @@ class SqlFunctions : public std::enable_shared_from_this<SqlFunctions> {
   void Stop();
   // A function is being called: whoever reaches the engine now stands inside a statement.
   bool is_calling() const { return is_calling_; }
+  void LiftLimit() { limit_.Lift(); }
 
  private:
   struct Function {

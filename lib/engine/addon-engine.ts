@@ -184,6 +184,8 @@ export interface NativeEngine {
   addFunctions(definitions: readonly SqlFunction[], later: () => void, callMsMax: number): void
   /** Calls functions for workers. */
   serveCalls(): void
+  /** From now on functions may take any time. */
+  liftCallLimit(): void
   /** A function is being called. */
   isCalling(): boolean
   /** `undefined`: not a name that a database can have. A replicated one may have any name and no connections. */

@@ -45,6 +45,14 @@ function whyNotLoaded(path: string, problem: string): string {
   return `the file is there, but the system refuses it: a library that it needs is missing, or it was built for another machine; \`ldd ${path}\` tells`
 }
 
+/** Those of this thread that have functions, until they close. */
+const withFunctions = new Set<NativeEngine>()
+
+/** A function may call `process.exit`, whose listeners run within it. To end them would call off the exit, and leave Node half dead. */
+function liftCallLimits(): void {
+  for (const native of withFunctions) native.liftCallLimit()
+}
+
 export class Engine {
   readonly #native: NativeEngine
   /** Kept for the addon. */
@@ -96,6 +104,8 @@ export class Engine {
     const native = this.#native
     const serve = (): void => native.serveCalls()
     native.addFunctions(functions, () => void setImmediate(serve), functionMsMax)
+    if (withFunctions.size === 0) process.prependListener('exit', liftCallLimits)
+    withFunctions.add(native)
   }
 
   /**
@@ -228,5 +238,7 @@ export class Engine {
       await this.#pageFile?.close()
     }
     this.#native.stop()
+    withFunctions.delete(this.#native)
+    if (withFunctions.size === 0) process.off('exit', liftCallLimits)
   }
 }

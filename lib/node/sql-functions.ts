@@ -114,8 +114,16 @@ function telling<Result>(call: (...values: Value[]) => Result): (...values: unkn
     try {
       return call(...values)
     } catch (error) {
-      throw new Error(error instanceof Error ? String(error.message) : `it threw ${String(error)}`)
+      throw new Error(textOf(error))
     }
+  }
+}
+
+function textOf(thrown: unknown): string {
+  try {
+    return thrown instanceof Error ? String(thrown.message) : `it threw ${String(thrown)}`
+  } catch {
+    return 'it threw something that has no text'
   }
 }
 

@@ -130,6 +130,9 @@ test('what goes wrong in a function is the error of its statement, which changes
     thrown: () => {
       throw null // eslint-disable-line @typescript-eslint/only-throw-error
     },
+    dumb: () => {
+      throw Object.create(null) // eslint-disable-line @typescript-eslint/only-throw-error
+    },
     long: () => {
       throw new Error('é'.repeat(1e6))
     },
@@ -162,6 +165,7 @@ test('what goes wrong in a function is the error of its statement, which changes
   t.is(await valueOf(db, 'SELECT count(*) FROM k'), 1)
   for (const [call, message] of [
     ['thrown()', /^thrown\(\) failed: it threw null$/],
+    ['dumb()', /^dumb\(\) failed: it threw something that has no text$/],
     ['long()', /^long\(\) failed: é{492}$/],
     ['later()', /gave a promise/],
     ['moved()', /were transferred/],
@@ -175,6 +179,14 @@ test('what goes wrong in a function is the error of its statement, which changes
     ['ended()', /no result/],
   ] as const)
     await t.throwsAsync(db.query(`SELECT ${call}`), { code: 'SQLITE_ERROR', message }, call)
+})
+
+test('a function is not called with a value for which SQL has no memory', async (t) => {
+  const seen: unknown[] = []
+  const db = await databaseWith(t, { see: (value: unknown) => seen.push(value) }, { sqlMemoryBytesMax: 16 << 20 })
+  await t.throwsAsync(db.query('SELECT see(zeroblob(90000000))'), { code: 'TOO_BIG' })
+  await db.query('SELECT see(zeroblob(2))')
+  t.deepEqual(seen.at(0), Buffer.alloc(2))
 })
 
 test('in a transaction, too: if it is an aggregate that fails, or the key of one row for an index', async (t) => {

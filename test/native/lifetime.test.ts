@@ -86,6 +86,18 @@ test('a function may end the process, and a worker that waits for one holds it u
   t.is(closed.stdout, '9 interrupted,9 interrupted,9 interrupted\n')
 })
 
+test('the listeners of an exit that a function has begun are not ended with its time', async (t) => {
+  const { stdout } = await node(`
+    process.on('exit', () => {
+      for (const end = performance.now() + 3000; performance.now() < end;);
+      console.log('heard')
+    })
+    ${withFunction('process.exit(0)')}
+    query(database.connect(), 'SELECT f(7)')
+  `)
+  t.is(stdout, 'heard\n')
+})
+
 test('a function that ends when its time is over is ended in itself, or not at all', async (t) => {
   const { stdout } = await node(`
     ${withFunction('for (const end = performance.now() + 1 + n / 400; performance.now() < end;); return n').replace('functions:', 'functionMsMax: 1, statementBudgetMs: 10000, functions:')}
