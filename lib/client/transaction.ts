@@ -5,7 +5,7 @@
  *
  *   BEGIN ─► open ─┬─ callback returns ─► COMMIT ─┬─► done
  *                  │                              ├─► refused: ROLLBACK, nothing happened
- *                  │                              └─► no answer: outcome unknown, never again
+ *                  │                              └─► no answer: outcome unknown, never again; unless it has only read
  *                  ├─ callback throws ──► ROLLBACK, nothing happened
  *                  └─ connection or leadership lost, time limit, abort ─► the server rolls back, nothing happened
  */
@@ -96,6 +96,8 @@ export class Pinned {
   #stream: Call | undefined
   #resting: Progress | undefined
   #isBusy = false
+  /** False: whatever becomes of its COMMIT, nothing has happened. */
+  #mayHaveWritten = false
   /** A statement failed: SQLite may have rolled everything back (ON CONFLICT ROLLBACK, disk full). */
   #suspicion: DqliteError | undefined
   #tail: Promise<void> = Promise.resolve()
@@ -138,6 +140,7 @@ export class Pinned {
       this.#suspicion ??= this.session.discardedFailure
       if (this.#suspicion) await this.#verify(deadline)
       if (call.holdsSession) this.#stream = call
+      this.#mayHaveWritten ||= !call.isRead
       const value = await act(this.session, deadline)
       onEnded?.(call, startMs, undefined)
       return {
@@ -238,8 +241,10 @@ export class Pinned {
       if (error instanceof DqliteError && error.code === 'NOT_FOUND') throw this.#judge(error)
       if (this.#suspicion && messageOf(error) === 'cannot commit - no transaction is active')
         throw rolledBackBy(this.#suspicion)
-      if (error instanceof DqliteError) this.#own.add(error)
-      throw error
+      if (!(error instanceof DqliteError)) throw error
+      const shown = this.#mayHaveWritten ? error : nothingHappened(error)
+      this.#own.add(shown)
+      throw shown
     } finally {
       leave()
     }

@@ -112,8 +112,10 @@ test('no later call finds what ANALYZE or a PRAGMA has written to the temporary 
   const db = await open('analyzed')
   await db.exec('ANALYZE temp')
   t.is((await db.query('SELECT * FROM temp.sqlite_master')).length, 0)
-  await db.exec('PRAGMA temp.user_version = 9')
-  t.like(await db.query('PRAGMA temp.user_version'), [{ user_version: 0 }])
+  for (const schema of ['temp', '"temp"', '[temp]']) {
+    await db.exec(`PRAGMA ${schema}.user_version = 9`)
+    t.like(await db.query('PRAGMA temp.user_version'), [{ user_version: 0 }], schema)
+  }
 })
 
 test('what asks for the last write of a connection is refused where that may be of anybody', async (t) => {

@@ -253,6 +253,14 @@ test("a transaction with a key finds out what became of it, though its first run
   t.deepEqual([runs, server.asked('BEGIN IMMEDIATE')], [1, 2])
 })
 
+test('one that has only read runs again after such a COMMIT', async (t) => {
+  const server = await fakeServer(t)
+  failing(server, 'COMMIT', 1, (connection) => connection.close())
+  await clientOf(t, [server]).transaction((tx) => tx.query('SELECT 1'), { mode: 'deferred' })
+  const run = ['BEGIN DEFERRED', 'SELECT 1', 'COMMIT']
+  t.deepEqual(sqlOf(server), [...run, ...run])
+})
+
 test('a COMMIT that was refused did not happen: the callback runs again', async (t) => {
   for (const wire of [5, 10250]) {
     const server = await fakeServer(t)
