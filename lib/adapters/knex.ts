@@ -21,6 +21,11 @@ interface KnexTransaction {
   begin(connection: Connection): Promise<unknown>
   savepoint(connection: Connection): Promise<unknown>
   readonly transactor: Knex.Transaction
+  /** Null also for the savepoint around a rebuild. */
+  readonly outerTx: KnexTransaction | null
+  /** Of the outermost one, and of a nested one. */
+  commit(connection: Connection, value: unknown): Promise<unknown>
+  release(connection: Connection, value: unknown): Promise<unknown>
 }
 interface SqliteClient extends Knex.Client {
   /** It is the client of one transaction. */
@@ -106,6 +111,18 @@ function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction): vo
   Object.assign(transaction, { commit: told, rollback: noted })
 }
 
+/** By the transaction around it: the last one that has begun with a callback. Knex begins the next one when it has ended. */
+const nestedIn = new WeakMap<KnexTransaction, Knex.Transaction>()
+
+/** Knex would commit what a nested transaction has done so far, and refuse it the rest. */
+function refuseEndAroundOpen(transaction: KnexTransaction, end: 'commit' | 'release'): void {
+  const asKnexDoes = transaction[end].bind(transaction)
+  transaction[end] = (connection, value) =>
+    nestedIn.get(transaction)?.isCompleted() === false
+      ? transaction.transactor.rollback(new DqliteError('SQLITE_ERROR', 'a nested transaction is still open'))
+      : asKnexDoes(connection, value)
+}
+
 /**
  * The client for `knex({ client: dqlite(database) })`. The database, `app.db(name)` or what `connect` gave, stays
  * yours: `destroy()` does not close it.
@@ -170,9 +187,15 @@ export function dqlite(database: Client): typeof Knex.Client {
         if (transaction.isCompleted()) throw new DqliteError('CLOSED', 'the transaction has not begun')
       }
       const savepoint = (transaction as KnexTransaction).savepoint.bind(transaction)
-      Object.assign(transaction, { savepoint: (connection: Connection) => begun(savepoint(connection)) })
+      const beginNested = (connection: Connection): Promise<void> => {
+        // Without a callback it is a savepoint, which nobody has to release.
+        if (transaction.outerTx !== null && !isResolver(args[0])) nestedIn.set(transaction.outerTx, transaction)
+        return begun(savepoint(connection))
+      }
+      Object.assign(transaction, { savepoint: beginNested })
       transaction.begin = (connection) =>
         begun(transaction.query(connection, transaction.readOnly === true ? 'BEGIN DEFERRED' : 'BEGIN IMMEDIATE'))
+      for (const end of ['commit', 'release'] as const) refuseEndAroundOpen(transaction, end)
       if (isResolver(args[0])) tellOfFailedCommit(transaction)
       return transaction
     }

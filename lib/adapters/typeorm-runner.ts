@@ -3,6 +3,7 @@
  * Knows that TypeORM only counts its transactions, and ends whichever is the innermost: where that would be the wrong one, or
  * one cannot be rolled back, all are undone and the runner is released. Does not know entities.
  */
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { QueryFailedError, QueryResult, QueryRunnerAlreadyReleasedError, TransactionNotStartedError } from 'typeorm'
 import type { AbstractSqliteDriver } from 'typeorm/driver/sqlite-abstract/AbstractSqliteDriver.js'
 import { AbstractSqliteQueryRunner } from 'typeorm/driver/sqlite-abstract/AbstractSqliteQueryRunner.js'
@@ -42,6 +43,12 @@ function rebuildOf(sql: string): Rebuild | undefined {
   return copy === `temporary_${original}` || original === `temporary_${copy}` ? { copy, original } : undefined
 }
 
+/** The callback of a transaction. */
+interface Callback {
+  readonly depth: number
+  hasFailed: boolean
+}
+
 export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   readonly #connection: LentConnection
   readonly #inTransaction: Set<DqliteQueryRunner>
@@ -50,7 +57,12 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   /** While a transaction begins or ends: the depth that TypeORM still says. */
   #staleDepth: number | undefined
   /** Of the transactions whose callbacks have not ended, the innermost last. */
-  readonly #callbacks: { readonly depth: number }[] = []
+  readonly #callbacks: Callback[] = []
+  /**
+   * Those that a statement comes from, also after their end. All have the same manager: what a failed one has left running, as after a
+   * `Promise.all`, would be committed by itself, or with the transaction around it.
+   */
+  readonly #origins = new AsyncLocalStorage<readonly Callback[]>({ defaultValue: [] })
   /** Why the transaction is gone. Every statement fails with it, until TypeORM has rolled back and all callbacks have ended. */
   #failure: DqliteError | undefined
   /** Between its copy and its DROP. */
@@ -140,13 +152,13 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   async transaction<T>(isolationLevel: IsolationLevel | undefined, callback: () => Promise<T>): Promise<T> {
     if (this.transactionDepth === this.#staleDepth) throw outOfOrder()
     this.#forgetFailure()
-    const own = { depth: this.transactionDepth + 1 }
+    const own = { depth: this.transactionDepth + 1, hasFailed: false }
     this.#callbacks.push(own)
     try {
       let result: T
       try {
         await this.startTransaction(isolationLevel)
-        result = await callback()
+        result = await this.#origins.run([...this.#origins.getStore()!, own], callback)
       } finally {
         // Nothing is awaited between this look and the end: another one could begin there.
         const isInnermost = this.#callbacks.at(-1) === own && this.transactionDepth <= own.depth
@@ -158,6 +170,7 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       await this.commitTransaction()
       return result
     } catch (error) {
+      own.hasFailed = true
       if (this.transactionDepth >= own.depth) await this.rollbackTransaction().catch(() => undefined) // the first error is the reason
       throw error
     }
@@ -220,6 +233,8 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     // How TypeORM asks for an isolation level. Each is met.
     if (/^PRAGMA read_uncommitted = \w+$/.test(sql)) return nothing()
     if (this.#committing !== undefined) await this.#committing
+    if (this.#origins.getStore()!.some(({ hasFailed }) => hasFailed))
+      throw new DqliteError('CLOSED', 'the transaction that this statement belongs to has failed')
     this.#forgetFailure()
     if (sql === 'ROLLBACK' && this.#callbacks.length > 0)
       this.#failure ??= new DqliteError('CLOSED', 'the transaction was rolled back')

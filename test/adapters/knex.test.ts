@@ -328,6 +328,30 @@ test('Knex: what a transaction does beside one that is nested in it is done, too
   t.deepEqual(await db('person').pluck('name').orderBy('name'), ['Beside', 'Later', 'Nested'])
 })
 
+test('Knex: a transaction that ends while a nested one is half done fails, and commits none of it', async (t) => {
+  const db = await knex(t, 'half')
+  await createTables(db)
+  const leavesOpen = (trx: Knex.Transaction): Promise<void> =>
+    new Promise((halfDone) => {
+      void trx.transaction(async (inner) => {
+        await inner('person').insert({ name: 'Debit' })
+        halfDone()
+        await new Promise(() => undefined)
+      })
+    })
+  const stillOpen = { message: 'a nested transaction is still open' }
+  await t.throwsAsync(db.transaction(leavesOpen), stillOpen)
+  const byHand = await db.transaction()
+  await leavesOpen(byHand)
+  await t.throwsAsync(byHand.commit(), stillOpen)
+  await db.transaction(async (trx) => {
+    await t.throwsAsync(trx.transaction(leavesOpen), stillOpen)
+    const savepoint = await trx.transaction()
+    await savepoint('person').insert({ name: 'Behind a savepoint' })
+  })
+  t.deepEqual(await db('person').pluck('name'), ['Behind a savepoint'])
+})
+
 test('Knex: a stream is read as it is asked for, and can be left', async (t) => {
   const db = await knex(t, 'streams')
   const many = `with recursive c(n) as (select 1 union all select n + 1 from c where n < 100000) select n from c`

@@ -353,6 +353,26 @@ test('TypeORM: statements that are under way when their transaction is rolled ba
   t.deepEqual(await names(manager), [])
 })
 
+test('TypeORM: nor are those that come later, with the transaction around theirs or on a runner that outlasts it', async (t) => {
+  const source = await sourceOn(await open('later'))
+  async function failAndGoOn(around: EntityManager): Promise<void> {
+    const undone = Promise.withResolvers<void>()
+    let later!: Promise<unknown>
+    const leavesRunning = async (tx: EntityManager) => {
+      await add(tx, 'debit')
+      later = undone.promise.then(() => add(tx, 'credit'))
+      throw new Error('no')
+    }
+    await t.throwsAsync(around.transaction(leavesRunning), { message: 'no' })
+    undone.resolve()
+    await t.throwsAsync(later, { ...failed, message: /belongs to has failed/ })
+  }
+  await source.transaction((tx) => failAndGoOn(tx).then(() => add(tx, 'outer')))
+  const { manager } = source.createQueryRunner()
+  await failAndGoOn(manager).then(() => add(manager, 'next'))
+  t.deepEqual(await names(source.manager), ['outer', 'next'])
+})
+
 test('TypeORM: a runner that is released rolls back, and one that could not begin has no transaction', async (t) => {
   const client = await open('runners')
   const source = await sourceOn(client)
