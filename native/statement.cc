@@ -120,7 +120,7 @@ uint64_t Statement::Shape() {
 
 bool Statement::PrefersWorker(bool may_try) {
   if ((kind_ & (kRebuilds | kVacuum)) != 0) return true;
-  if ((kind_ & (kTransaction | kAttach | kPragma)) != 0) return false;
+  if ((kind_ & (kTransaction | kPragma)) != 0) return false;
   if (!read_only_ && connection_->in_transaction() && (LacksLargeSchema() || dqlite_is_outdated(handle_) != 0)) return true;
   if (!read_only_ && dqlite_may_merge(connection_->db_) != 0) return true;
   return was_slow_ || ((LookAtProgram() & (kLoops | kLongStep)) != 0 && !(may_try && runs_without_trial_ == 0 && MayBeginAnew()));

@@ -77,14 +77,16 @@ static void CallIfFewMatch(const Fts5ExtensionApi* api, Fts5Context* row, sqlite
   if (MayCompare(context, 16 * matches * others)) function(api, row, context, count, values);
 }
 
-// For each word of what is to match, FTS5 copies the list of those before it. A word has two bytes at least.
+// For each word of what is to match, FTS5 copies the list of those before it, and FTS3 may go through all the rest. A word has two
+// bytes at least.
 static int SearchIfShort(sqlite3_vtab_cursor* cursor, int plan, const char* kinds, int count, sqlite3_value** values) {
-  const sqlite3* const db = ((Fts5Table*)cursor->pVtab)->pConfig->db;
+  const int is_fts3 = cursor->pVtab->pModule->xSync == fts3SyncMethod;
+  const sqlite3* const db = is_fts3 ? ((Fts3Table*)cursor->pVtab)->db : ((Fts5Table*)cursor->pVtab)->pConfig->db;
   for (int i = 0; i < count; i++) {
     const int type = sqlite3_value_type(values[i]);
     if ((type == SQLITE_TEXT || type == SQLITE_BLOB) && !HasTimeFor(db, ProductOfLengths(values[i], values[i]) / 4)) return SQLITE_TOOBIG;
   }
-  return fts5FilterMethod(cursor, plan, kinds, count, values);
+  return (is_fts3 ? fts3FilterMethod : fts5FilterMethod)(cursor, plan, kinds, count, values);
 }
 
 // FTS3 keeps all rows of a word in one block, and goes through that in one step. A byte takes as long as eight comparisons.
@@ -243,7 +245,7 @@ int dqlite_mend_modules(sqlite3* db) {
     fts5.xIntegrity = CheckCurrentIndex;
     fts5.xUpdate = UpdateOrForget;
     fts3.xDisconnect = fts5.xDisconnect = DisconnectInTurn;
-    fts5.xFilter = SearchIfShort;
+    fts3.xFilter = fts5.xFilter = SearchIfShort;
     dbstat = *ModuleOf(db, "dbstat")->pModule;
     dbstat.xFilter = SumOffTheLoop;
   }

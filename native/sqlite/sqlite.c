@@ -4,13 +4,14 @@
 // from its declarations, which stay as they are. Should SQLite choose other words, this does not compile.
 #define sqlite3ParserInit(...) DQLITE_INIT_##__VA_ARGS__)
 #define DQLITE_INIT_void (sqlite3ParserInit)(void
-#define DQLITE_INIT_pEngine u16 depths[SQLITE_MAX_PARSER_DEPTH]; depths[0] = 0; (sqlite3ParserInit)(pEngine
+#define DQLITE_INIT_pEngine u16 depths[SQLITE_MAX_PARSER_DEPTH]; depths[0] = 0; copied_window_bytes = 0; (sqlite3ParserInit)(pEngine
 #define sqlite3Parser(...) DQLITE_PARSE_##__VA_ARGS__)
 #define DQLITE_PARSE_void (sqlite3Parser)(void
 #define DQLITE_PARSE_pEngine ParseToken(depths, pEngine
 struct Token;
 struct yyParser;
 static void ParseToken(unsigned short* depths, struct yyParser* parser, int type, struct Token token);
+static thread_local long long copied_window_bytes;  // for the text that is being parsed
 // In the same way. Both callers have a variable `rc`.
 #define sqlite3AnalysisLoad(...) DQLITE_STATISTICS_##__VA_ARGS__)
 #define DQLITE_STATISTICS_sqlite3 (sqlite3AnalysisLoad)(sqlite3
@@ -86,6 +87,13 @@ static int OpenIfClaimed(struct Pager* pager, struct sqlite3_file* file, int fla
 #define DQLITE_CALL_pParse ParseCall(pParse
 struct ExprList;
 static struct Expr* ParseCall(struct Parse* parse, struct ExprList* arguments, const struct Token* name, int distinct);
+// By the second argument: not the caller that compiles.
+#define sqlite3WindowChain(parse, ...) DQLITE_CHAIN_##__VA_ARGS__)
+#define DQLITE_CHAIN_Window (sqlite3WindowChain)(Parse* pParse, Window
+#define DQLITE_CHAIN_pWin (sqlite3WindowChain)(pParse, pWin
+#define DQLITE_CHAIN_yymsp ParseChainedWindow(pParse, yymsp
+struct Window;
+static void ParseChainedWindow(struct Parse* parse, struct Window* window, struct Window* earlier);
 #define sqlite3ExprCanReturnSubtype(parse, value) DQLITE_SUBTYPE_##parse, DQLITE_OF_##value)
 #define DQLITE_SUBTYPE_Parse (sqlite3ExprCanReturnSubtype)(Parse
 #define DQLITE_SUBTYPE_pParse MayHaveSubtype(pParse
@@ -402,6 +410,9 @@ static void FindSchemasInUse(sqlite3* db, Vdbe* except, yDbMask* schemas) {
   }
 }
 
+// The statistics end at a longer value, which ANALYZE never writes. With one that finds no memory nobody could connect to delete it.
+enum { DQLITE_STATISTIC_BYTES_MAX = 1 << 20 };
+
 // When SQLite reads a schema it does not ask what became of this. After an interrupt, or a row too long for the loop, it would plan
 // without statistics for good. And where a page had to be spilled for them, and was refused, it has rolled the transaction back: the
 // rest would commit by itself.
@@ -410,7 +421,11 @@ static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
   Table* const table = sqlite3FindTable(db, "sqlite_stat1", db->aDb[schema].zDbSName);
   const int computes = table != 0 && IsOrdinaryTable(table) && (table->tabFlags & TF_HasVirtual) != 0;
   if (computes) table->eTabType = TABTYP_VIEW;
+  const int bytes_max = db->aLimit[SQLITE_LIMIT_LENGTH];
+  // Beside that hook a lower limit means something else: short_values.c.
+  if (db->xCommitCallback == 0) db->aLimit[SQLITE_LIMIT_LENGTH] = MIN(bytes_max, DQLITE_STATISTIC_BYTES_MAX);
   const int rc = (sqlite3AnalysisLoad)(db, schema);
+  db->aLimit[SQLITE_LIMIT_LENGTH] = bytes_max;
   if (computes) table->eTabType = TABTYP_NORM;
   if (IsFromOutside(db, rc)) *callers_rc = rc;
   return rc;
@@ -497,6 +512,30 @@ static Expr* ParseCall(Parse* parse, ExprList* arguments, const Token* name, int
   const FuncDef* const function = sqlite3FunctionSearch(SQLITE_FUNC_HASH('s', sqlite3Strlen30(call->u.zToken)), call->u.zToken);
   if (function != 0 && (function->funcFlags & SQLITE_FUNC_INTERNAL) != 0) sqlite3ErrorMsg(parse, "no such function: %T", name);
   return call;
+}
+
+// As sqlite3_db_status measures: while `pnBytesFreed` is set nothing is freed.
+static int BytesOf(sqlite3* db, ExprList* list) {
+  int bytes = 0;
+  db->pnBytesFreed = &bytes;
+  db->lookaside.pEnd = db->lookaside.pStart;
+  sqlite3ExprListDelete(db, list);
+  db->lookaside.pEnd = db->lookaside.pTrueEnd;
+  db->pnBytesFreed = 0;
+  return bytes;
+}
+
+// Fifty windows on one with a hundred values need about half of it.
+enum { DQLITE_WINDOW_BYTES_PER_BYTE_MAX = 512 };
+
+// A window that is defined by another gets a copy of that, whose subqueries may have such windows too: a kilobyte of text takes
+// gigabytes. It happens in the parser, and so whenever a schema is read, which counts on a short text being quick (decision 33).
+static void ParseChainedWindow(Parse* parse, Window* window, Window* earlier) {
+  if (window->zBase == 0) return;
+  (sqlite3WindowChain)(parse, window, earlier);
+  copied_window_bytes += (i64)BytesOf(parse->db, window->pPartition) + BytesOf(parse->db, window->pOrderBy);
+  if (copied_window_bytes > DQLITE_WINDOW_BYTES_PER_BYTE_MAX * (i64)(parse->sLastToken.z - parse->zTail))
+    sqlite3ErrorMsg(parse, "too many windows are defined by each other");
 }
 
 // SQLite would follow a null pointer for a function that the schema names, and this member does not have.
@@ -948,6 +987,8 @@ static int IsOfSchema(sqlite3* db, const VdbeOp* opening) {
 // A text with more values than that has a worker.
 enum { DQLITE_STEPS_MAX = 4000 };
 enum { DQLITE_REUSES_MAX = 3 };
+// Each term of an OR over unique keys calls the rest of its join as a subroutine. So many multiply to 18 rows.
+enum { DQLITE_CALLS_MAX = 8 };
 
 // The last step of a loop over the rows of a cursor, or of a co-routine, as VALUES is one.
 static int EndsLoop(const VdbeOp* steps, int at) {
@@ -959,7 +1000,7 @@ static int EndsLoop(const VdbeOp* steps, int at) {
 static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
   int found = count > DQLITE_STEPS_MAX ? DQLITE_LOOPS : 0;
   int loop_end = -1;  // of the last one
-  int reuses = 0;
+  int reuses = 0, calls = 0;
   for (int i = 0; i < count; i++) {
     if (EndsLoop(steps, i)) {
       if (steps[i].p2 <= loop_end) found |= DQLITE_LOOPS;  // around another: short ones multiply
@@ -982,6 +1023,9 @@ static int LookAtSteps(sqlite3* db, const VdbeOp* steps, int count) {
         break;
       case OP_OpenDup:  // each further use of a CTE may double the rows of the next one
         if (++reuses > DQLITE_REUSES_MAX) found |= DQLITE_LOOPS;
+        break;
+      case OP_Gosub:
+        if (++calls > DQLITE_CALLS_MAX) found |= DQLITE_LOOPS;
         break;
       case OP_VOpen:
         // json_each, by which lists are given, only looks at its argument.
@@ -1024,7 +1068,7 @@ static int FiresMuch(Firing* firing, int depth, const VdbeOp* steps, int count, 
   if (firing->steps > DQLITE_FIRED_STEPS_MAX || depth == DQLITE_FIRED_DEPTH_MAX) return 1;
   int rows = 1;  // those that are written out take two steps each, at least
   for (int i = 0; i < count; i++) {
-    if (EndsLoop(steps, i)) rows = count / 2;
+    if (EndsLoop(steps, i) || steps[i].opcode == OP_Gosub) rows = count / 2;
   }
   for (const VdbeOp* step = steps; step < steps + count; step++) {
     if (step->opcode != OP_Program) continue;

@@ -847,6 +847,17 @@ test('statistics that are too long for the loop do not leave a connection withou
   t.is(kind, 'overBudget')
 })
 
+test('statistics for which there is no memory shut nobody out', async (t) => {
+  const { engine, database, connection } = open({ sqlMemoryBytesMax: 16 << 20 })
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(a); ANALYZE')
+  await execOnWorker(connection, "INSERT INTO sqlite_stat1 VALUES ('t', NULL, zeroblob(20000000))")
+  replicate(database)
+  const other = database.connect()
+  t.deepEqual(await queryOnWorker(other, 'SELECT count(*) FROM sqlite_stat1'), [[1n]])
+  t.like(await execOnWorker(other, 'DELETE FROM sqlite_stat1'), { kind: 'done' })
+})
+
 test('a trigger that aborts with the words of a lost transaction ends only its statement', (t) => {
   const { engine, connection } = open({ transactionBytesMax: 128 * 1024 })
   t.teardown(() => engine.close())
@@ -959,7 +970,8 @@ test('a long search for a pattern is left to a worker, and so are a few that are
 test('so are a long patch of JSON, a long text for MATCH, and the sums of dbstat; short ones are not', async (t) => {
   const { engine, database, connection } = open({ statementBudgetMs: 10_000 })
   t.teardown(() => engine.close())
-  exec(connection, "BEGIN; CREATE VIRTUAL TABLE texts USING fts5(x); INSERT INTO texts VALUES ('a'); COMMIT")
+  exec(connection, "BEGIN; CREATE VIRTUAL TABLE texts USING fts5(x); INSERT INTO texts VALUES ('a')")
+  exec(connection, 'CREATE VIRTUAL TABLE old USING fts4(x); COMMIT')
   replicate(database)
   const object = (keys: number) => `'${JSON.stringify({ ...Array<number>(keys).fill(1) })}'`
   const queries = (size: number) => [
@@ -968,6 +980,7 @@ test('so are a long patch of JSON, a long text for MATCH, and the sums of dbstat
     `SELECT json_pretty(${object(size)})`,
     `SELECT json_pretty(${object(20)}, '${' '.repeat(size)}')`,
     `SELECT x FROM texts WHERE texts MATCH '${'a '.repeat(size)}' ORDER BY rank`,
+    `SELECT count(*) FROM old WHERE old MATCH '${'.""'.repeat(size)}'`,
   ]
   for (const sql of queries(20)) t.is(query(connection, sql).length, 1)
   for (const sql of [...queries(1200), "SELECT pgsize FROM dbstat('main', TRUE) WHERE name = 'texts_data'"]) {
@@ -1093,6 +1106,32 @@ test('a write that joins lists of values prefers a worker: their lengths multipl
     connection.prepare(Buffer.from(`WITH d(i) AS (VALUES(0), (1), (2)) INSERT INTO t ${rows}`)).statement!.prefersWorker
   t.true(prefersWorker('SELECT a.i FROM d a, d b, d c'))
   t.false(prefersWorker('SELECT i FROM d UNION ALL SELECT i FROM d RETURNING v'))
+})
+
+test('so do the terms of ORs over unique keys, in a join and in triggers that fire each other', (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  const numbers = (length: number): number[] => Array.from({ length }, (_, i) => i)
+  const oneOfKeys = (table: string): string => `(${table}.a = 1 OR ${table}.b = 2 OR ${table}.c = 3)`
+  exec(connection, 'BEGIN; CREATE TABLE t(v); CREATE TABLE u(a UNIQUE, b UNIQUE, c UNIQUE)')
+  const join = (tables: number): string => {
+    const names = numbers(tables).map((i) => `u${i}`)
+    return `INSERT INTO t SELECT count(*) FROM u ${names.join(' CROSS JOIN u ')} WHERE ${names.map(oneOfKeys).join(' AND ')}`
+  }
+  t.false(prepared(connection, join(2)).prefersWorker)
+  t.true(prepared(connection, join(20)).prefersWorker)
+  const deletion = `DELETE FROM u WHERE ${oneOfKeys('u')}`
+  for (const i of numbers(4)) exec(connection, `CREATE TRIGGER again${i} BEFORE DELETE ON u BEGIN ${deletion}; END`)
+  t.true(prepared(connection, deletion).prefersWorker)
+})
+
+test('an ATTACH or a DETACH that goes through rows for its name needs a worker, and no other', (t) => {
+  const { engine, connection } = open()
+  t.teardown(() => engine.close())
+  for (const words of ["ATTACH '' AS", 'DETACH']) {
+    t.true(prepared(connection, `${words} (SELECT max(compile_options) FROM pragma_compile_options)`).needsWorker)
+    t.false(prepared(connection, `${words} other`).needsWorker)
+  }
 })
 
 test('a write with a list of hundreds of values prefers a worker, one with some does not', (t) => {

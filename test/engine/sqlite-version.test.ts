@@ -17,6 +17,22 @@ function start(t: ExecutionContext, schema: string) {
   return { connection, run, editSchema, value: (sql: string) => query(connection, sql)[0]?.[0] }
 }
 
+test('windows that double each other while they are parsed are refused, also in a schema; many on one are not', (t) => {
+  const { run, editSchema, value } = start(t, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)')
+  const list = (length: number, text: (i: number) => string): string => Array.from({ length }, (_, i) => text(i)).join()
+  const many = `WINDOW w AS (PARTITION BY ${list(100, () => 'a')}), ${list(50, (i) => `w${i} AS (w)`)}`
+  run(`CREATE VIEW many AS SELECT ${list(50, (i) => `sum(a) OVER w${i}`)} FROM t ${many}; CREATE VIEW v AS SELECT 1`)
+  t.is(value('SELECT count(*) FROM many'), 1n)
+  const doubling = (depth: number): string =>
+    depth === 0 ? '1' : `(SELECT 1 WINDOW a AS (ORDER BY ${doubling(depth - 1)}), b AS (a))`
+  const message = /too many windows are defined by each other/
+  t.throws(() => run(`CREATE VIEW w AS SELECT ${doubling(12)}`), { message })
+  editSchema(`iif(name = 'v', 'CREATE VIEW v AS SELECT ${doubling(12)}', sql)`)
+  t.throws(() => value('SELECT a FROM t'), { message })
+  run("PRAGMA writable_schema = ON; DELETE FROM sqlite_schema WHERE name = 'v'; PRAGMA writable_schema = RESET")
+  t.is(value('SELECT a FROM t'), 1n)
+})
+
 test('a schema cannot call the functions behind ALTER TABLE', (t) => {
   const { run, editSchema } = start(t, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)')
   const call = '"SQLite_drop_column"(99999999, 0, 0)'
