@@ -1,6 +1,7 @@
 // Compiles the addon by CMakeLists.txt into build/Release/dqlite.node. `--test` builds and runs native_test instead, under ASan
 // and UBSan; `--fuzz TARGET …` native_fuzz; `--compile-fuzzer` only builds that; `--test-addon` the addon, with the tests that use it most.
 // `--sqlite` with any of these: SQLite too is under the sanitizers, and has its own assertions on.
+// `--threads` with either kind of tests: under TSan instead, which does not go with ASan.
 // Needs CMake and a C++23 compiler, and nothing of Node but its libuv header, if there is one.
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync, rmSync } from 'node:fs'
@@ -11,8 +12,13 @@ import { fetchSources } from './fetch-sources.mjs'
 const root = path.resolve(import.meta.dirname, '..')
 
 const checksSqlite = process.argv.includes('--sqlite')
-const given = process.argv.slice(3).filter((word) => word !== '--sqlite')
-const debugOptions = ['-DCMAKE_BUILD_TYPE=Debug', `-DDQLITE_CHECK_SQLITE=${checksSqlite}`]
+const checksThreads = process.argv.includes('--threads')
+const given = process.argv.slice(3).filter((word) => word !== '--sqlite' && word !== '--threads')
+const debugOptions = [
+  '-DCMAKE_BUILD_TYPE=Debug',
+  `-DDQLITE_CHECK_SQLITE=${checksSqlite}`,
+  `-DDQLITE_SANITIZERS=${checksThreads ? 'thread' : 'address,undefined'}`,
+]
 const debugDir = (name) => path.join(root, 'build', checksSqlite ? `${name}-sqlite` : name)
 
 /** Quietly: what it says is shown only if it fails. */
@@ -74,14 +80,15 @@ export function buildNative() {
 /** Where the program is. Nothing is compiled twice, and nothing said where there is nothing to do. */
 function buildSanitized(program) {
   fetchSources()
-  const dir = debugDir('sanitize')
+  const dir = debugDir(checksThreads ? 'sanitize-threads' : 'sanitize')
   mkdirSync(dir, { recursive: true })
   compile(dir, [...debugOptions, '-DDQLITE_NATIVE_TEST=ON'], { quietly: true, target: program })
   return path.join(dir, program)
 }
 
 export function testNative() {
-  run(buildSanitized('native_test'), given)
+  const program = buildSanitized('native_test')
+  failAtRaces(path.dirname(program), program, () => run(program, given))
 }
 
 export function fuzzNative() {
@@ -111,31 +118,27 @@ const sqlTests = [
   'client/schema',
 ]
 
-/** `--threads` first: under TSan, which does not go with ASan. The rest is for ava, in the place of those tests. */
+/** What is given is for ava, in the place of those tests. */
 function testSanitizedAddon() {
-  const [name, sanitizers, args] =
-    given[0] === '--threads' ? ['tsan', 'thread', given.slice(1)] : ['asan', 'address,undefined', given]
+  const name = checksThreads ? 'tsan' : 'asan'
   // Node is not built with a sanitizer, whose runtime must be the first library of a process.
   const asked = spawnSync(process.env.CXX ?? 'c++', [`-print-file-name=lib${name}.so`], { encoding: 'utf8' })
   const runtime = asked.stdout?.trim() ?? ''
   if (!path.isAbsolute(runtime)) throw new Error(`dqlite: the addon under sanitizers needs gcc with its lib${name}.so`)
   const dir = debugDir(`addon-${name}`)
   const options = [...debugOptions, '-DDQLITE_SANITIZE_ADDON=ON', `-DDQLITE_UV_INCLUDE=${uvInclude()}`]
-  compile(path.join(dir, 'build'), [...options, `-DDQLITE_SANITIZERS=${sanitizers}`], { quietly: true })
-  const reports = path.join(dir, 'reports')
-  rmSync(reports, { recursive: true, force: true })
-  mkdirSync(reports)
+  compile(path.join(dir, 'build'), options, { quietly: true })
   Object.assign(process.env, {
     DQLITE_PREBUILD: dir, // node-gyp-build looks there instead
     LD_PRELOAD: runtime,
     // Node does not free everything at its end. Until the quarantine of what was freed is full, memory seems to grow.
     ASAN_OPTIONS: 'detect_leaks=0:quarantine_size_mb=48',
-    TSAN_OPTIONS: `exitcode=0:log_path='${path.join(reports, 'process')}'`,
   })
   const tests =
-    args.length > 0 ? args : (checksSqlite ? sqlTests : addonTests).map((name) => `dist/test/${name}.test.js`)
-  run(process.execPath, ['node_modules/ava/entrypoints/cli.js', ...tests])
-  failAtRaces(reports, path.join(dir, 'build', 'Release', 'dqlite.node'))
+    given.length > 0 ? given : (checksSqlite ? sqlTests : addonTests).map((name) => `dist/test/${name}.test.js`)
+  failAtRaces(dir, path.join(dir, 'build', 'Release', 'dqlite.node'), () =>
+    run(process.execPath, ['node_modules/ava/entrypoints/cli.js', ...tests]),
+  )
 }
 
 // It sees neither libuv's `close` nor our `fcntl`, and takes a descriptor for an earlier one of that number. SQLite reads the
@@ -177,26 +180,34 @@ function withNames(reports, addon) {
   return reports.map((report) => report.replaceAll(unnamed, (_, offset) => lines[2 * offsets.indexOf(offset)]))
 }
 
-/** TSan does not see how Node's own threads agree, and reports them. A race counts if the addon has made one of its accesses. */
-export function racesOf(addon, reports) {
+/** TSan does not see how Node's own threads agree, and reports them. A race counts if our binary has made one of its accesses. */
+export function racesOf(binary, reports) {
   const suspects = reports
     .filter((report) =>
       accessesOf(report)
         .flat()
-        .some((frame) => frame.includes('dqlite.node')),
+        .some((frame) => frame.includes(`(${path.basename(binary)}+`)),
     )
     .filter((report) => !isWithinV8(report) && !isNumberReused(report))
-  return withNames(suspects, addon).filter(
+  return withNames(suspects, binary).filter(
     (report) => !noRaces.test(report) && !isEndOfLogRead(report) && !endedIdle.test(report),
   )
 }
 
-function failAtRaces(dir, addon) {
+/** TSan writes its reports to a directory in the one of the build, and does not end the tests for them. */
+function failAtRaces(built, binary, test) {
+  if (!checksThreads) return test()
+  const dir = path.join(built, 'reports')
+  rmSync(dir, { recursive: true, force: true })
+  mkdirSync(dir)
+  process.env.TSAN_OPTIONS = `exitcode=0:log_path='${path.join(dir, 'process')}'`
+  test()
   const reports = readdirSync(dir).flatMap((name) =>
     readFileSync(path.join(dir, name), 'utf8').split('==================\n'),
   )
-  const ours = racesOf(addon, reports)
-  if (ours.length > 0) throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about the addon in ${dir}`)
+  const ours = racesOf(binary, reports)
+  if (ours.length > 0)
+    throw new Error(`${ours[0]}dqlite: TSan has ${ours.length} reports about ${path.basename(binary)} in ${dir}`)
 }
 
 if (import.meta.main) {

@@ -234,7 +234,7 @@ test('a prebuilt binary is refused for symbols that would fail on other machines
 
 test("of TSan's reports those count in which the addon has made an access, or had Node make one", async (t) => {
   const script = pathToFileURL(path.join(ours, 'scripts/build-native.mjs')).href
-  const { racesOf } = (await import(script)) as { racesOf: (addon: string, reports: string[]) => string[] }
+  const { racesOf } = (await import(script)) as { racesOf: (binary: string, reports: string[]) => string[] }
   const [addon, node, tsan] = ['dqlite.node', 'node', 'libtsan.so'].map(
     (file) => (name: string) => `${name} <null> (${file}+0x1234)`,
   ) as [(name: string) => string, (name: string) => string, (name: string) => string]
@@ -263,5 +263,5 @@ test("of TSan's reports those count in which the addon has made an access, or ha
     ['two who write that header', true, header],
     ['who reads the end of the log there', false, header.replace('write of size 8', 'atomic read of size 4')],
   ] as const)
-    t.is(racesOf('/nowhere', [report]).length, Number(counts), what)
+    t.is(racesOf('/nowhere/dqlite.node', [report]).length, Number(counts), what)
 })
