@@ -297,7 +297,7 @@ bool Connection::Look() {
   const bool rests = active_ != nullptr && !sqlite3_stmt_busy(active_->handle_);
   if (rests && dqlite_is_connecting(db_) == 0 && dqlite_runs_inner_statement(db_) == 0) return false;
   if (cancelled_.load(std::memory_order_relaxed)) return true;
-  if (!budget_armed_) return false;
+  if (!budget_armed_) return hold_limit_.Look();
   if (is_compiling_ && dqlite_is_reading_schema(db_) != 0) return false;  // it is small: LacksLargeSchema
   const auto now = std::chrono::steady_clock::now();
   const auto before = std::exchange(looked_at_, now);

@@ -13,6 +13,7 @@
 #include <unordered_set>
 #include <vector>
 
+#include "hold_limit.h"
 #include "page_caches.h"
 #include "sql_memory.h"
 #include "sqlite3.h"
@@ -209,6 +210,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool over_budget_ = false;
   std::chrono::steady_clock::time_point deadline_, looked_at_, called_at_;
   uint64_t calls_ = 0;  // of OnProgress, within this budget
+  HoldLimit hold_limit_;  // of what runs inline without one
   std::shared_ptr<LoopTurn> loop_turn_;
   std::shared_ptr<StatementCosts> costs_;
   std::shared_ptr<PageCaches> page_caches_;

@@ -60,6 +60,11 @@ constexpr int kRunsWithoutTrial = 16;
 constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4, kRandom = 8;  // of what dqlite_look_at_program finds
 // SQLite looks at the budget only where it jumps, and fills a list for IN without: so many steps are 4,000 values, and take 4 ms.
 constexpr int kInlineStepsMax = 12000;
+// Of a statement that has the loop without a budget. Beyond them it fails, and its transaction is rolled back.
+constexpr int kHeldBudgetsMax = 1000;
+constexpr const char* kFailedHold =
+    "statement too long: it has held the node's event loop for 1000 times statementBudgetMs, rolled back with its transaction; "
+    "run it outside of one, or in smaller parts";
 
 }  // namespace
 
@@ -340,6 +345,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
   sql_memory::Charge charge(connection->account_, is_boundary());
   connection->BeginBudget(!on_worker && may_be_undone, &charge);
+  if (!on_worker) connection->hold_limit_ = HoldLimit(kHeldBudgetsMax * connection->budget_);
   const bool is_limited = !on_worker && !connection->has_extensions_ && (may_be_undone || may_begin_anew);
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
   if (!rows_left_) batch_bytes = may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;
@@ -355,6 +361,10 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   } else if (dqlite_with_short_values(handle_, InlineValueBytesMax(), way_back, call, &run) != 0) {
     // A read that has failed looks the same there, and has taken the transaction with it.
     outcome = connection->error_.is_of_disk() ? Outcome::kError : Outcome::kOverBudget;
+  }
+  if (std::exchange(connection->hold_limit_, {}).is_reached() && outcome == Outcome::kError) {
+    connection->SetError(SQLITE_TOOBIG, kFailedHold);
+    connection->error_.is_of_transaction = true;
   }
   // SQLite's copy of their names, which was counted, has gone with the old program.
   if (columns_.count() > 0 && program_version() != columns_version_) columns_.Clear();

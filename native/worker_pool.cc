@@ -11,6 +11,8 @@
 #include <iterator>
 #include <memory>
 
+#include "processor_time.h"
+
 // When there are more threads than processors, the loop comes first: its work is short and everybody waits for it.
 static constexpr int kNice = 10;
 // As much as the loop has. SQLite goes as deep as an expression or a pattern does, and musl would give a thread 128 KiB.
@@ -32,12 +34,6 @@ static bool Start(pthread_t* thread, std::function<void()> work) {
   pthread_attr_destroy(&attributes);
   if (is_started) given.release();
   return is_started;
-}
-
-static std::chrono::nanoseconds ProcessorTimeOfThread() {
-  timespec time{};
-  clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
-  return std::chrono::seconds(time.tv_sec) + std::chrono::nanoseconds(time.tv_nsec);
 }
 
 WorkerPool::WorkerPool(size_t threads_max, size_t processors, Clock::duration youth, time_t idle_seconds_max)

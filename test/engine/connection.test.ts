@@ -1125,6 +1125,25 @@ test('so do the terms of ORs over unique keys, in a join and in triggers that fi
   t.true(prepared(connection, deletion).prefersWorker)
 })
 
+// Serial: it holds the process.
+test.serial(
+  'a statement without end that gets the loop all the same, and no budget, fails with its transaction',
+  async (t) => {
+    const { engine, database, connection } = open({ statementBudgetMs: 1 })
+    t.teardown(() => engine.close())
+    await execOnWorker(connection, 'CREATE TABLE t(v)')
+    replicate(database)
+    // With a virtual table there is no trial, and a read counts as a write.
+    const read = `${endless} WHERE EXISTS (SELECT 1 FROM pragma_compile_options)`
+    for (const sql of [`INSERT INTO t ${read}`, read]) {
+      for (const first of ['BEGIN', 'INSERT INTO t VALUES (1)']) await execOnWorker(connection, first)
+      t.throws(() => exec(connection, sql), { message: /^18 .* held the node's event loop/ })
+      t.false(connection.inTransaction)
+      t.deepEqual(await queryOnWorker(connection, 'SELECT count(*) FROM t'), [[0n]])
+    }
+  },
+)
+
 test('an ATTACH or a DETACH that goes through rows for its name needs a worker, and no other', (t) => {
   const { engine, connection } = open()
   t.teardown(() => engine.close())
