@@ -21,11 +21,12 @@ interface KnexTransaction {
   begin(connection: Connection): Promise<unknown>
   savepoint(connection: Connection): Promise<unknown>
   readonly transactor: Knex.Transaction
-  /** Null also for the savepoint around a rebuild. */
-  readonly outerTx: KnexTransaction | null
+  readonly trxClient: Knex.Client
+  outerTx: KnexTransaction | null
+  isCompleted(): boolean
   /** Of the outermost one, and of a nested one. */
-  commit(connection: Connection, value: unknown): Promise<unknown>
-  release(connection: Connection, value: unknown): Promise<unknown>
+  commit(connection: KnexConnection, value: unknown): Promise<unknown>
+  release(connection: KnexConnection, value: unknown): Promise<unknown>
 }
 interface SqliteClient extends Knex.Client {
   /** It is the client of one transaction. */
@@ -54,6 +55,8 @@ class KnexConnection extends Connection {
   /** Knex's mark: a query has run beyond its `timeout`, and nobody waits for it any more. */
   declare __knex__disposed?: unknown
   readonly givenUp = new AbortController()
+  /** Nested transactions that have begun with a callback; some may have ended. */
+  nested: KnexTransaction[] = []
 }
 
 /** What is said of foreign keys on an anonymous connection holds for its pool, which with Knex's own clients is one connection. */
@@ -111,14 +114,17 @@ function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction): vo
   Object.assign(transaction, { commit: told, rollback: noted })
 }
 
-/** By the transaction around it: the last one that has begun with a callback. Knex begins the next one when it has ended. */
-const nestedIn = new WeakMap<KnexTransaction, Knex.Transaction>()
+/** By the client that Knex has made for it. */
+const transactionOf = new WeakMap<object, KnexTransaction>()
+
+const isWithin = ({ outerTx }: KnexTransaction, outer: KnexTransaction): boolean =>
+  outerTx !== null && (outerTx === outer || isWithin(outerTx, outer))
 
 /** Knex would commit what a nested transaction has done so far, and refuse it the rest. */
 function refuseEndAroundOpen(transaction: KnexTransaction, end: 'commit' | 'release'): void {
   const asKnexDoes = transaction[end].bind(transaction)
   transaction[end] = (connection, value) =>
-    nestedIn.get(transaction)?.isCompleted() === false
+    connection.nested.some((inner) => !inner.isCompleted() && isWithin(inner, transaction))
       ? transaction.transactor.rollback(new DqliteError('SQLITE_ERROR', 'a nested transaction is still open'))
       : asKnexDoes(connection, value)
 }
@@ -181,15 +187,19 @@ export function dqlite(database: Client): typeof Knex.Client {
     /** What only reads need not wait for writers; isolation is always the highest. */
     override transaction(...args: unknown[]): ReturnType<SqliteClient['transaction']> {
       const transaction = super.transaction(...args)
+      // Knex does not tell the one around a rebuild where it is. That would go on behind a ROLLBACK, a commit for each statement.
+      transaction.outerTx ??= transactionOf.get(this) ?? null
       const begun = async (statement: Promise<unknown>): Promise<void> => {
+        transactionOf.set(transaction.trxClient, transaction)
         await statement
         // Knex has rejected it with the reason, and would hand it out all the same, before that is heard.
         if (transaction.isCompleted()) throw new DqliteError('CLOSED', 'the transaction has not begun')
       }
       const savepoint = (transaction as KnexTransaction).savepoint.bind(transaction)
-      const beginNested = (connection: Connection): Promise<void> => {
+      const beginNested = (connection: KnexConnection): Promise<void> => {
         // Without a callback it is a savepoint, which nobody has to release.
-        if (transaction.outerTx !== null && !isResolver(args[0])) nestedIn.set(transaction.outerTx, transaction)
+        if (!isResolver(args[0]))
+          connection.nested = [...connection.nested.filter((other) => !other.isCompleted()), transaction]
         return begun(savepoint(connection))
       }
       Object.assign(transaction, { savepoint: beginNested })

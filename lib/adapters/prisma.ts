@@ -76,15 +76,29 @@ export class PrismaDqlite implements SqlDriverAdapterFactory {
     const say = (words: string) => async (name: string) => {
       await inPrismasWords(calls.exec(`${words} ${quoted(name)}`))
     }
+    // Prisma only counts its transactions. When one fails around a nested one it ends each in turn, and while it waited for that the nested
+    // callback could return: its commit would be that of the outermost. So these are only put in line, and the commit hears of a failure.
+    let savepointsEnded: Promise<unknown> = Promise.resolve()
+    const queue = (words: string) => async (name: string) => {
+      savepointsEnded = Promise.all([savepointsEnded, say(words)(name)]).then(() => undefined)
+      savepointsEnded.catch(() => undefined) // a rollback may come in place of the commit
+    }
+    const commit = async (): Promise<void> => {
+      await savepointsEnded.catch(async (error: unknown) => {
+        await connection.rollback()
+        throw error
+      })
+      await inPrismasWords(connection.commit())
+    }
     return {
       ...this.#queryable(calls),
       // COMMIT and ROLLBACK come as these calls, not as texts.
       options: { usePhantomQuery: true },
-      commit: () => inPrismasWords(connection.commit()),
+      commit,
       rollback: () => connection.rollback(),
       createSavepoint: say('SAVEPOINT'),
-      rollbackToSavepoint: say('ROLLBACK TO'),
-      releaseSavepoint: say('RELEASE'),
+      rollbackToSavepoint: queue('ROLLBACK TO'),
+      releaseSavepoint: queue('RELEASE'),
     }
   }
 

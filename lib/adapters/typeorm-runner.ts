@@ -45,9 +45,22 @@ function rebuildOf(sql: string): Rebuild | undefined {
 
 /** The callback of a transaction. */
 interface Callback {
+  readonly runner: DqliteQueryRunner
   readonly depth: number
-  hasFailed: boolean
+  outcome?: 'done' | 'failed'
 }
+
+/**
+ * Those that a statement comes from, also after their end. All of a runner have the same manager: what a failed one has left running, as
+ * after a `Promise.all`, would be committed by itself, or with the transaction around it.
+ */
+const origins = new AsyncLocalStorage<readonly Callback[]>({ defaultValue: [] })
+
+/** Without those that will refuse nothing: a job may begin its next run from within its transaction, for ever. */
+const originsWith = (own: Callback): Callback[] => [
+  ...origins.getStore()!.filter(({ runner, outcome }) => !runner.isReleased && outcome !== 'done'),
+  own,
+]
 
 export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   readonly #connection: LentConnection
@@ -58,11 +71,6 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   #staleDepth: number | undefined
   /** Of the transactions whose callbacks have not ended, the innermost last. */
   readonly #callbacks: Callback[] = []
-  /**
-   * Those that a statement comes from, also after their end. All have the same manager: what a failed one has left running, as after a
-   * `Promise.all`, would be committed by itself, or with the transaction around it.
-   */
-  readonly #origins = new AsyncLocalStorage<readonly Callback[]>({ defaultValue: [] })
   /** Why the transaction is gone. Every statement fails with it, until TypeORM has rolled back and all callbacks have ended. */
   #failure: DqliteError | undefined
   /** Between its copy and its DROP. */
@@ -152,13 +160,13 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
   async transaction<T>(isolationLevel: IsolationLevel | undefined, callback: () => Promise<T>): Promise<T> {
     if (this.transactionDepth === this.#staleDepth) throw outOfOrder()
     this.#forgetFailure()
-    const own = { depth: this.transactionDepth + 1, hasFailed: false }
+    const own: Callback = { runner: this, depth: this.transactionDepth + 1 }
     this.#callbacks.push(own)
     try {
       let result: T
       try {
         await this.startTransaction(isolationLevel)
-        result = await this.#origins.run([...this.#origins.getStore()!, own], callback)
+        result = await origins.run(originsWith(own), callback)
       } finally {
         // Nothing is awaited between this look and the end: another one could begin there.
         const isInnermost = this.#callbacks.at(-1) === own && this.transactionDepth <= own.depth
@@ -168,9 +176,10 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
       if (this.#failure !== undefined) throw new QueryFailedError('COMMIT', [], this.#failure)
       if (this.transactionDepth < own.depth) throw new TransactionNotStartedError()
       await this.commitTransaction()
+      own.outcome = 'done'
       return result
     } catch (error) {
-      own.hasFailed = true
+      own.outcome = 'failed'
       if (this.transactionDepth >= own.depth) await this.rollbackTransaction().catch(() => undefined) // the first error is the reason
       throw error
     }
@@ -233,7 +242,7 @@ export class DqliteQueryRunner extends AbstractSqliteQueryRunner {
     // How TypeORM asks for an isolation level. Each is met.
     if (/^PRAGMA read_uncommitted = \w+$/.test(sql)) return nothing()
     if (this.#committing !== undefined) await this.#committing
-    if (this.#origins.getStore()!.some(({ hasFailed }) => hasFailed))
+    if (origins.getStore()!.some(({ runner, outcome }) => runner === this && outcome === 'failed'))
       throw new DqliteError('CLOSED', 'the transaction that this statement belongs to has failed')
     this.#forgetFailure()
     if (sql === 'ROLLBACK' && this.#callbacks.length > 0)

@@ -342,7 +342,7 @@ test('Knex: a transaction that ends while a nested one is half done fails, and c
   const stillOpen = { message: 'a nested transaction is still open' }
   await t.throwsAsync(db.transaction(leavesOpen), stillOpen)
   const byHand = await db.transaction()
-  await leavesOpen(byHand)
+  await leavesOpen(await byHand.transaction())
   await t.throwsAsync(byHand.commit(), stillOpen)
   await db.transaction(async (trx) => {
     await t.throwsAsync(trx.transaction(leavesOpen), stillOpen)
@@ -350,6 +350,26 @@ test('Knex: a transaction that ends while a nested one is half done fails, and c
     await savepoint('person').insert({ name: 'Behind a savepoint' })
   })
   t.deepEqual(await db('person').pluck('name'), ['Behind a savepoint'])
+})
+
+test('Knex: a rebuild goes with a transaction that ends in the middle of it, either way', async (t) => {
+  const db = await knex(t, 'amid')
+  await db.raw('CREATE TABLE kept (a text)')
+  const schema = (): Promise<unknown> => db('sqlite_schema').pluck('sql')
+  const before = await schema()
+  for (const end of ['rollback', 'commit'] as const) {
+    const trx = await db.transaction()
+    const copies = new Promise<void>((resolve) => {
+      trx.on('query', ({ sql }: { sql: string }) => sql.startsWith('INSERT') && resolve())
+    })
+    const rebuild = trx.schema.alterTable('kept', (table) => table.integer('a').alter())
+    const refused = t.throwsAsync(Promise.resolve(rebuild), { message: /already complete|has ended|rolled back/ })
+    await copies
+    if (end === 'rollback') await trx.rollback()
+    else await t.throwsAsync(trx.commit(), { message: /still open/ })
+    await refused
+    t.deepEqual(await schema(), before, end)
+  }
 })
 
 test('Knex: a stream is read as it is asked for, and can be left', async (t) => {

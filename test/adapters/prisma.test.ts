@@ -251,6 +251,25 @@ test('Prisma: a write whose answer is lost has an unknown outcome, and is done o
   t.deepEqual(await names(prisma), ['alone', 'nested', 'list', 'callback'])
 })
 
+test('Prisma: a transaction that fails while a nested one runs is not committed by the end of that', async (t) => {
+  const prisma = await prismaOn(await open('overtaken'))
+  const nested = (tx: Prisma, name: string) => tx.$transaction((inner) => add(inner, name))
+  for (const beside of [(tx: Prisma) => nested(tx, 'second'), (tx: Prisma) => add(tx, 'outer')]) {
+    const failing = async (tx: Prisma) => add(tx, 'outer').then(() => Promise.all([nested(tx, 'first'), beside(tx)]))
+    await failureOf(prisma.$transaction(failing, patient))
+    t.deepEqual(await prisma.$transaction(names, patient), [])
+  }
+})
+
+test('Prisma: nothing is committed when a savepoint could not be ended, though nobody has waited for that', async (t) => {
+  const client = await open('unended')
+  const tx = await (await new PrismaDqlite(client).connect()).startTransaction()
+  await tx.executeRaw({ sql: 'CREATE TABLE undone (a)', args: [], argTypes: [] })
+  await tx.rollbackToSavepoint!('none')
+  await t.throwsAsync(tx.commit(), { message: /no such savepoint/ })
+  await t.notThrowsAsync(client.exec('CREATE TABLE undone (a)'))
+})
+
 test('Prisma: a statement that comes after the end of its transaction is not done without it', async (t) => {
   const adapter = await new PrismaDqlite(await open('late')).connect()
   for (const end of ['commit', 'rollback'] as const) {
