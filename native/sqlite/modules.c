@@ -214,8 +214,17 @@ static int InitRtreeWhole(Rtree* tree, sqlite3* db, const char* schema, const ch
   return rc;
 }
 
+// A node that it has in memory takes no step of a statement, and those of a damaged tree may be visited without end.
+enum { DQLITE_NODES_PER_LOOK = 64 };
+
+static int IsSearchEnded(sqlite3* db) {
+  static thread_local unsigned nodes;
+  return ++nodes % DQLITE_NODES_PER_LOOK == 0 && (sqlite3_is_interrupted(db) || (db->xProgress != 0 && db->xProgress(db->pProgressArg)));
+}
+
 // R-Tree takes an interrupted read of a node for a handle that has expired, and opens another: a search would go on to its next row.
 static int AcquireUnlessFailed(Rtree* tree, i64 number, RtreeNode* parent, RtreeNode** node) {
+  if (IsSearchEnded(tree->db)) PassOn(tree->db, SQLITE_INTERRUPT);
   const int rc = OrFailure(tree->db, SQLITE_OK);
   if (rc == SQLITE_OK) return (nodeAcquire)(tree, number, parent, node);
   *node = 0;

@@ -256,7 +256,12 @@ static void LimitedPatch(sqlite3_context* context, int count, sqlite3_value** va
 static void LimitedPretty(sqlite3_context* context, int count, sqlite3_value** values) {
   const i64 indents = MIN(ProductOfLengths(values[0], values[0]) / 16, DQLITE_COMPARISONS_MAX);
   const int indent_bytes = MAX(count < 2 ? 0 : sqlite3_value_bytes(values[1]), 4);
-  if (MayCompare(context, indents * indent_bytes)) jsonPrettyFunc(context, count, values);
+  if (!MayCompare(context, indents * indent_bytes)) return;
+  // It would follow a value beyond the end of its object, and print that again and again: gigabytes for 160 bytes.
+  JsonParse binary = {0};
+  const int is_malformed = jsonArgIsJsonb(values[0], &binary) && jsonbValidityCheck(&binary, 0, binary.nBlob, 1) != 0;
+  if (is_malformed) sqlite3_result_error(context, "malformed JSON", -1);
+  else jsonPrettyFunc(context, count, values);
 }
 
 // Once, when SQLite is initialized. In its own table of functions: for a LIKE that was added it would use no index.

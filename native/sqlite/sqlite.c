@@ -18,6 +18,9 @@ static thread_local long long copied_window_bytes;  // for the text that is bein
 #define DQLITE_STATISTICS_db LoadStatistics(&rc, db
 struct sqlite3;
 static int LoadStatistics(int* callers_rc, struct sqlite3* db, int schema);
+// Only its definition has brackets.
+#define analysisLoader(...) TakeStatistic(__VA_ARGS__)
+static int(analysisLoader)(void* loading, int count, char** values, char** names);
 #define sqlite3InitOne(...) DQLITE_SCHEMA_##__VA_ARGS__)
 #define DQLITE_SCHEMA_sqlite3 (sqlite3InitOne)(sqlite3
 #define DQLITE_SCHEMA_db LoadSchema(db
@@ -410,8 +413,14 @@ static void FindSchemasInUse(sqlite3* db, Vdbe* except, yDbMask* schemas) {
   }
 }
 
-// The statistics end at a longer value, which ANALYZE never writes. With one that finds no memory nobody could connect to delete it.
-enum { DQLITE_STATISTIC_BYTES_MAX = 1 << 20 };
+// Those of some 50,000 indexes; more are not read. Anybody may write any, and they are read before he could connect to delete them.
+enum { DQLITE_STATISTICS_BYTES_MAX = 4 << 20 };
+static thread_local i64 statistics_bytes_left;
+
+static int(analysisLoader)(void* loading, int count, char** values, char** names) {
+  for (int i = 0; i < count; i++) statistics_bytes_left -= 1 + sqlite3Strlen30(values[i]);
+  return statistics_bytes_left < 0 || TakeStatistic(loading, count, values, names);
+}
 
 // When SQLite reads a schema it does not ask what became of this. After an interrupt, or a row too long for the loop, it would plan
 // without statistics for good. And where a page had to be spilled for them, and was refused, it has rolled the transaction back: the
@@ -423,7 +432,8 @@ static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
   if (computes) table->eTabType = TABTYP_VIEW;
   const int bytes_max = db->aLimit[SQLITE_LIMIT_LENGTH];
   // Beside that hook a lower limit means something else: short_values.c.
-  if (db->xCommitCallback == 0) db->aLimit[SQLITE_LIMIT_LENGTH] = MIN(bytes_max, DQLITE_STATISTIC_BYTES_MAX);
+  if (db->xCommitCallback == 0) db->aLimit[SQLITE_LIMIT_LENGTH] = MIN(bytes_max, DQLITE_STATISTICS_BYTES_MAX);
+  statistics_bytes_left = DQLITE_STATISTICS_BYTES_MAX;
   const int rc = (sqlite3AnalysisLoad)(db, schema);
   db->aLimit[SQLITE_LIMIT_LENGTH] = bytes_max;
   if (computes) table->eTabType = TABTYP_NORM;
@@ -525,8 +535,8 @@ static int BytesOf(sqlite3* db, ExprList* list) {
   return bytes;
 }
 
-// Fifty windows on one with a hundred values need about half of it.
-enum { DQLITE_WINDOW_BYTES_PER_BYTE_MAX = 512 };
+// For each byte of the text, and for all of it. Fifty windows on one with a hundred values take half a megabyte.
+enum { DQLITE_WINDOW_BYTES_PER_BYTE_MAX = 512, DQLITE_WINDOW_BYTES_MAX = 16 << 20 };
 
 // A window that is defined by another gets a copy of that, whose subqueries may have such windows too: a kilobyte of text takes
 // gigabytes. It happens in the parser, and so whenever a schema is read, which counts on a short text being quick (decision 33).
@@ -534,7 +544,8 @@ static void ParseChainedWindow(Parse* parse, Window* window, Window* earlier) {
   if (window->zBase == 0) return;
   (sqlite3WindowChain)(parse, window, earlier);
   copied_window_bytes += (i64)BytesOf(parse->db, window->pPartition) + BytesOf(parse->db, window->pOrderBy);
-  if (copied_window_bytes > DQLITE_WINDOW_BYTES_PER_BYTE_MAX * (i64)(parse->sLastToken.z - parse->zTail))
+  const i64 parsed_bytes = parse->sLastToken.z - parse->zTail;
+  if (copied_window_bytes > MIN(DQLITE_WINDOW_BYTES_PER_BYTE_MAX * parsed_bytes, DQLITE_WINDOW_BYTES_MAX))
     sqlite3ErrorMsg(parse, "too many windows are defined by each other");
 }
 

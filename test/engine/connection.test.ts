@@ -847,6 +847,54 @@ test('statistics that are too long for the loop do not leave a connection withou
   t.is(kind, 'overBudget')
 })
 
+test('statistics are read up to some megabytes, and no further', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(a, b); CREATE INDEX good ON t(a); CREATE INDEX bad ON t(b); ANALYZE')
+  for (const [megabytes, index] of [
+    [3, /good/],
+    [5, /bad/],
+  ] as const) {
+    exec(connection, 'DELETE FROM sqlite_stat1')
+    exec(connection, `INSERT INTO sqlite_stat1 SELECT 't', NULL, hex(zeroblob(5000)) FROM (${count(100 * megabytes)})`)
+    exec(connection, "INSERT INTO sqlite_stat1 VALUES ('t', 'good', '1000 1'), ('t', 'bad', '1000 1000')")
+    replicate(database)
+    t.regex(query(database.connect(), 'EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1 AND b = 1').join(), index)
+  }
+})
+
+test('a search through the paths of a damaged R*Tree has its budget, though all nodes are in memory', async (t) => {
+  const { engine, database, connection } = open({ statementBudgetMs: 50 })
+  t.teardown(() => engine.close())
+  await execOnWorker(connection, 'CREATE VIRTUAL TABLE r USING rtree(id, a, b)')
+  replicate(database)
+  const nodeBytes = Number((await queryOnWorker(connection, 'SELECT length(data) FROM r_node'))[0]![0])
+  const node = (depth: number, children: number[], row?: number): string => {
+    const bytes = Buffer.alloc(nodeBytes)
+    const cells = row === undefined ? children : [...children, row]
+    bytes.writeUInt32BE((depth << 16) | cells.length)
+    for (const [i, id] of cells.entries()) {
+      bytes.writeBigInt64BE(BigInt(id), 4 + 16 * i)
+      for (const at of [12, 16]) bytes.writeFloatBE(id === row ? 100 : 0, at + 16 * i)
+    }
+    return `x'${bytes.toString('hex')}'`
+  }
+  // Each node points to all three of the next level, and has a row by which a join keeps it in memory.
+  const levels = 20
+  const ids = Array.from({ length: 3 * levels }, (_, i) => 3 + i)
+  const below = (id: number): number[] => ids.filter((other) => Math.floor(other / 3) === Math.floor(id / 3) + 1)
+  for (const sql of [
+    `UPDATE r_node SET data = ${node(levels, below(1))}`,
+    `INSERT INTO r_node VALUES ${ids.map((id) => `(${id}, ${node(0, below(id), 1000 + id)})`).join()}`,
+    `INSERT INTO r_rowid VALUES ${ids.map((id) => `(${1000 + id}, ${id})`).join()}`,
+  ])
+    await execOnWorker(connection, sql)
+  replicate(database)
+  const [tables, keys] = [ids.map((id) => `r r${id}`), ids.map((id) => `r${id}.id = ${1000 + id}`)]
+  const search = `SELECT r.id FROM ${tables.join(' CROSS JOIN ')} CROSS JOIN r WHERE ${keys.join(' AND ')} AND r.a < 5`
+  t.throws(() => query(connection, search), { message: 'overBudget' })
+})
+
 test('statistics for which there is no memory shut nobody out', async (t) => {
   const { engine, database, connection } = open({ sqlMemoryBytesMax: 16 << 20 })
   t.teardown(() => engine.close())

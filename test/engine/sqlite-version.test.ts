@@ -27,10 +27,20 @@ test('windows that double each other while they are parsed are refused, also in 
     depth === 0 ? '1' : `(SELECT 1 WINDOW a AS (ORDER BY ${doubling(depth - 1)}), b AS (a))`
   const message = /too many windows are defined by each other/
   t.throws(() => run(`CREATE VIEW w AS SELECT ${doubling(12)}`), { message })
+  t.throws(() => run(`SELECT /*${' '.repeat(1e6)}*/ ${doubling(16)}`), { message })
   editSchema(`iif(name = 'v', 'CREATE VIEW v AS SELECT ${doubling(12)}', sql)`)
   t.throws(() => value('SELECT a FROM t'), { message })
   run("PRAGMA writable_schema = ON; DELETE FROM sqlite_schema WHERE name = 'v'; PRAGMA writable_schema = RESET")
   t.is(value('SELECT a FROM t'), 1n)
+})
+
+test('json_pretty refuses JSONB whose values reach beyond their objects', (t) => {
+  const { value } = start(t, 'CREATE TABLE t (a)')
+  // Objects of three bytes: an empty key, and only the header of an array that has all the rest.
+  const overlapping = [3, 2, 1, 0].flatMap((left) => [0x3c, 0x07, 0xcb, 4 * left + 1])
+  const blob = Buffer.from([0xcb, overlapping.length + 1, ...overlapping, 0])
+  t.throws(() => value(`SELECT json_pretty(x'${blob.toString('hex')}')`), { message: /malformed JSON/ })
+  t.is(value(`SELECT json_pretty(jsonb('{a:[1]}'), '')`), '{\n"a": [\n1\n]\n}')
 })
 
 test('a schema cannot call the functions behind ALTER TABLE', (t) => {
