@@ -280,6 +280,7 @@ int Connection::Authorize(void* self, int action, const char* a, const char* b, 
 // Not 0: the statement ends with SQLITE_INTERRUPT.
 int Connection::OnProgress(void* self) {
   Connection* connection = static_cast<Connection*>(self);
+  connection->hold_limit_.OnProgress();
   return (!connection->budget_armed_ || connection->IsLookDue()) && connection->Look();
 }
 
@@ -297,7 +298,7 @@ bool Connection::Look() {
   const bool rests = active_ != nullptr && !sqlite3_stmt_busy(active_->handle_);
   if (rests && dqlite_is_connecting(db_) == 0 && dqlite_runs_inner_statement(db_) == 0) return false;
   if (cancelled_.load(std::memory_order_relaxed)) return true;
-  if (!budget_armed_) return hold_limit_.Look();
+  if (!budget_armed_) return hold_limit_.is_reached();
   if (is_compiling_ && dqlite_is_reading_schema(db_) != 0) return false;  // it is small: LacksLargeSchema
   const auto now = std::chrono::steady_clock::now();
   const auto before = std::exchange(looked_at_, now);

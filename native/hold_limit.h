@@ -12,20 +12,21 @@ class HoldLimit {
   HoldLimit() = default;  // none
   explicit HoldLimit(std::chrono::nanoseconds max) : max_(max) {}
 
-  // From the thread that is held, again and again. The clock is a system call: a short statement never asks it.
-  bool Look() {
-    if (max_ == std::chrono::nanoseconds::max() || is_reached_ || ++looks_ % kLooksPerReading != 0) return is_reached_;
+  // From the thread that is held, after each hundred steps. Its time counts from the first reading: so a statement that is as short as
+  // it looked never fails for its functions or its values, and asks no clock, which is a system call.
+  void OnProgress() {
+    if (max_ == std::chrono::nanoseconds::max() || ++calls_ % kCallsPerReading != 0) return;
     const std::chrono::nanoseconds now = ProcessorTimeOfThread();
-    if (looks_ == kLooksPerReading) since_ = now;
-    return is_reached_ = now - since_ > max_;
+    if (calls_ == kCallsPerReading) since_ = now;
+    is_reached_ = now - since_ > max_;
   }
   bool is_reached() const { return is_reached_; }
 
  private:
-  static constexpr uint64_t kLooksPerReading = 10;
+  static constexpr uint64_t kCallsPerReading = 10;
 
   std::chrono::nanoseconds max_ = std::chrono::nanoseconds::max();
   std::chrono::nanoseconds since_{0};
-  uint64_t looks_ = 0;
+  uint64_t calls_ = 0;
   bool is_reached_ = false;
 };

@@ -345,7 +345,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   const size_t captured = read_only_ ? 0 : connection->database()->speculative();
   sql_memory::Charge charge(connection->account_, is_boundary());
   connection->BeginBudget(!on_worker && may_be_undone, &charge);
-  if (!on_worker) connection->hold_limit_ = HoldLimit(kHeldBudgetsMax * connection->budget_);
+  if (!on_worker && !may_be_undone) connection->hold_limit_ = HoldLimit(kHeldBudgetsMax * connection->budget_);
   const bool is_limited = !on_worker && !connection->has_extensions_ && (may_be_undone || may_begin_anew);
   if (!rows_left_ && !is_transaction() && dqlite_is_expired(handle_) != 0) dqlite_forget_old_schema(connection->db_);
   if (!rows_left_) batch_bytes = may_be_undone ? std::min(batch_bytes, kQuickFirstBatchBytes) : kFirstBatchBytes;

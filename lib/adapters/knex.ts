@@ -24,9 +24,10 @@ interface KnexTransaction {
   readonly trxClient: Knex.Client
   outerTx: KnexTransaction | null
   isCompleted(): boolean
-  /** Of the outermost one, and of a nested one. */
+  /** The first ends the outermost one, the others a nested one. */
   commit(connection: KnexConnection, value: unknown): Promise<unknown>
   release(connection: KnexConnection, value: unknown): Promise<unknown>
+  rollbackTo(connection: KnexConnection, error: unknown): Promise<unknown>
 }
 interface SqliteClient extends Knex.Client {
   /** It is the client of one transaction. */
@@ -94,9 +95,10 @@ const isResolver = (callback: unknown): boolean =>
  * Knex's `commit()` resolves whatever became of it, and rejects the promise of the transaction, which nobody has who gave no
  * callback: he would take for written what went with a leader.
  */
-function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction): void {
-  const commit = transaction.commit.bind(transaction) as (...args: unknown[]) => Promise<unknown>
-  const rollback = transaction.rollback.bind(transaction) as (...args: unknown[]) => Promise<unknown>
+function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction, isNested: boolean): void {
+  const [ends, undoes] = isNested ? (['release', 'rollbackTo'] as const) : (['commit', 'rollback'] as const)
+  const commit = transaction[ends].bind(transaction) as (...args: unknown[]) => Promise<unknown>
+  const rollback = transaction[undoes].bind(transaction) as (...args: unknown[]) => Promise<unknown>
   let isRolledBack = false
   const noted = (...args: unknown[]): Promise<unknown> => {
     isRolledBack ||= !transaction.isCompleted()
@@ -111,7 +113,7 @@ function tellOfFailedCommit(transaction: Knex.Transaction & KnexTransaction): vo
     ended.catch(() => undefined) // he may wait for `executionPromise` instead
     return ended
   }
-  Object.assign(transaction, { commit: told, rollback: noted })
+  Object.assign(transaction, { [ends]: told, [undoes]: noted })
 }
 
 /** By the client that Knex has made for it. */
@@ -206,7 +208,7 @@ export function dqlite(database: Client): typeof Knex.Client {
       transaction.begin = (connection) =>
         begun(transaction.query(connection, transaction.readOnly === true ? 'BEGIN DEFERRED' : 'BEGIN IMMEDIATE'))
       for (const end of ['commit', 'release'] as const) refuseEndAroundOpen(transaction, end)
-      if (isResolver(args[0])) tellOfFailedCommit(transaction)
+      if (isResolver(args[0])) tellOfFailedCommit(transaction, this.transacting === true)
       return transaction
     }
 

@@ -425,10 +425,11 @@ static int(analysisLoader)(void* loading, int count, char** values, char** names
 // When SQLite reads a schema it does not ask what became of this. After an interrupt, or a row too long for the loop, it would plan
 // without statistics for good. And where a page had to be spilled for them, and was refused, it has rolled the transaction back: the
 // rest would commit by itself.
-// Columns that are computed would run any expression here, where no budget holds: such a table is passed over, as a view is.
+// Columns that are computed would run any expression here, where no budget holds, and a long default passes for lack of memory: such
+// a table is passed over, as a view is.
 static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
   Table* const table = sqlite3FindTable(db, "sqlite_stat1", db->aDb[schema].zDbSName);
-  const int computes = table != 0 && IsOrdinaryTable(table) && (table->tabFlags & TF_HasVirtual) != 0;
+  const int computes = table != 0 && IsOrdinaryTable(table) && table->u.tab.pDfltList != 0;  // has both kinds
   if (computes) table->eTabType = TABTYP_VIEW;
   const int bytes_max = db->aLimit[SQLITE_LIMIT_LENGTH];
   // Beside that hook a lower limit means something else: short_values.c.
@@ -437,8 +438,8 @@ static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
   const int rc = (sqlite3AnalysisLoad)(db, schema);
   db->aLimit[SQLITE_LIMIT_LENGTH] = bytes_max;
   if (computes) table->eTabType = TABTYP_NORM;
-  if (IsFromOutside(db, rc)) *callers_rc = rc;
-  return rc;
+  if (IsFromOutside(db, rc)) return *callers_rc = rc;
+  return rc == SQLITE_TOOBIG || statistics_bytes_left < 0 ? SQLITE_OK : rc;  // or ANALYZE would fail
 }
 
 // To save a register SQLite compares each constant and parameter with all before it, and nothing interrupts that: two seconds for

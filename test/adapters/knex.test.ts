@@ -346,6 +346,9 @@ test('Knex: a transaction that ends while a nested one is half done fails, and c
   await t.throwsAsync(byHand.commit(), stillOpen)
   await db.transaction(async (trx) => {
     await t.throwsAsync(trx.transaction(leavesOpen), stillOpen)
+    const undone = await trx.transaction()
+    await leavesOpen(undone)
+    await t.throwsAsync(undone.commit(), stillOpen)
     const savepoint = await trx.transaction()
     await savepoint('person').insert({ name: 'Behind a savepoint' })
   })

@@ -860,6 +860,7 @@ test('statistics are read up to some megabytes, and no further', async (t) => {
     exec(connection, "INSERT INTO sqlite_stat1 VALUES ('t', 'good', '1000 1'), ('t', 'bad', '1000 1000')")
     replicate(database)
     t.regex(query(database.connect(), 'EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1 AND b = 1').join(), index)
+    t.like(await execOnWorker(connection, 'ANALYZE sqlite_schema'), { kind: 'done' })
   }
 })
 
@@ -903,7 +904,18 @@ test('statistics for which there is no memory shut nobody out', async (t) => {
   replicate(database)
   const other = database.connect()
   t.deepEqual(await queryOnWorker(other, 'SELECT count(*) FROM sqlite_stat1'), [[1n]])
+  t.like(await execOnWorker(other, 'ANALYZE sqlite_schema'), { kind: 'done' })
   t.like(await execOnWorker(other, 'DELETE FROM sqlite_stat1'), { kind: 'done' })
+})
+
+test('nor do those with a default that is longer than what is read of them', async (t) => {
+  const { engine, database, connection } = open()
+  t.teardown(() => engine.close())
+  exec(connection, 'CREATE TABLE t(a); ANALYZE; PRAGMA writable_schema = ON')
+  const text = "format('CREATE TABLE sqlite_stat1(tbl, idx, stat DEFAULT %Q)', hex(zeroblob(2200000)))"
+  await execOnWorker(connection, `UPDATE sqlite_schema SET sql = ${text} WHERE name = 'sqlite_stat1'`)
+  replicate(database)
+  t.deepEqual(await queryOnWorker(database.connect(), 'SELECT count(*) FROM t'), [[0n]])
 })
 
 test('a trigger that aborts with the words of a lost transaction ends only its statement', (t) => {
@@ -1191,6 +1203,19 @@ test.serial(
     }
   },
 )
+
+// Serial, too.
+test.serial('one of few steps does not, however long its functions take', async (t) => {
+  const workedUs = (): number => process.threadCpuUsage().user
+  const call = (): void => {
+    for (const endUs = workedUs() + 50_000; workedUs() < endUs;);
+  }
+  const functions = [{ name: 'slow', arguments: 0, flags: 0, call }]
+  const { engine, connection } = open({ statementBudgetMs: 1, functionMsMax: 60_000, functions })
+  t.teardown(() => engine.close())
+  for (const first of ['BEGIN', 'CREATE TABLE t(v)']) await execOnWorker(connection, first)
+  t.notThrows(() => exec(connection, `INSERT INTO t VALUES ${Array(45).fill('(slow())').join()}`))
+})
 
 test('an ATTACH or a DETACH that goes through rows for its name needs a worker, and no other', (t) => {
   const { engine, connection } = open()
