@@ -38,6 +38,10 @@ export const printable = (text: string): string =>
     (c) => `\\x${c.charCodeAt(0).toString(16).padStart(2, '0')}`,
   )
 
+/** The same for JSON, which escapes only the first 32 by itself. */
+export const printableJson = (json: string): string =>
+  json.replaceAll(/[\u007f-\u009f]/g, (c) => `\\u00${c.charCodeAt(0).toString(16)}`)
+
 /** Nor may it begin a line of its own. Each run of spaces is matched once: it may be as long as its sender likes. */
 export const asLine = (text: string): string =>
   printable(text.replaceAll(/\s+/g, (spaces) => (spaces.includes('\n') ? ' ' : spaces)))
@@ -89,7 +93,9 @@ export class Log {
     )
     // When nobody reads them any more, traces are lost and the process is not.
     if (!process.stderr.listeners('error').includes(ignore)) process.stderr.on('error', ignore)
-    process.stderr.write(`LIBDQLITE ${Date.now()}000000 ${level.toUpperCase()} ${asLine(text)} ${details}\n`)
+    process.stderr.write(
+      `LIBDQLITE ${Date.now()}000000 ${level.toUpperCase()} ${asLine(text)} ${printableJson(details)}\n`,
+    )
   }
 
   /** A logger that throws is not the business of who had something to say; the process is told once. */

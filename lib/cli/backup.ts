@@ -325,9 +325,11 @@ async function writeWhole(
   const isInSeries = flags.keep !== undefined
   const partial = isInSeries ? `${file}.partial` : newPartialOf(file)
   const partialSum = checksumFile(partial)
+  // Rows are for those who may read them in the cluster. Both are new: in a shared directory a name may be somebody's link by now.
+  const handle = await open(partial, 'wx+', 0o600).catch((cause: unknown) => {
+    throw cannotWrite(file, cause)
+  })
   try {
-    // Rows are for those who may read them in the cluster.
-    const handle = await open(partial, 'wx+', 0o600)
     let sha256: string
     let doubt: string | undefined
     try {
@@ -337,7 +339,7 @@ async function writeWhole(
       await handle.close()
     }
     // All that needs room comes before anything has its name.
-    await writeFile(partialSum, checksumLine(sha256, path.basename(file)), { mode: 0o600, flush: true })
+    await writeFile(partialSum, checksumLine(sha256, path.basename(file)), { flag: 'wx', mode: 0o600, flush: true })
     await inTurn(path.dirname(file), async () => {
       await checkName(file, flags) // minutes may have passed
       work.signal.throwIfAborted()
@@ -345,8 +347,7 @@ async function writeWhole(
     })
     return { sha256, doubt }
   } catch (cause) {
-    const isOfAnother = (cause as NodeJS.ErrnoException).code === 'EEXIST'
-    if (!isOfAnother) await Promise.allSettled([partial, partialSum].map((each) => rm(each, { force: true })))
+    await Promise.allSettled([partial, partialSum].map((each) => rm(each, { force: true })))
     if (cause instanceof DqliteError || work.signal.aborted) throw cause
     throw cannotWrite(file, cause)
   }

@@ -3,11 +3,15 @@
  * names the flag. Does not know what any flag is for.
  */
 import { DqliteError } from '../errors.js'
+import { mayHoldKey } from '../network/key-text.js'
 
 const uint64Max = 2n ** 64n - 1n
 
 export const badFlag = (flag: string, text: string, mustBe: string): DqliteError =>
-  new DqliteError('BAD_OPTION', `option ${flag} is ${JSON.stringify(text)}; it must be ${mustBe}`)
+  new DqliteError(
+    'BAD_OPTION',
+    `option ${flag} ${mayHoldKey(text) ? 'looks like a key' : `is ${JSON.stringify(text)}`}; it must be ${mustBe}`,
+  )
 
 /** Throws BAD_OPTION that names the flag, as all of these. */
 export function uint64(flag: string, text: string, min = 0n, max = uint64Max): bigint {

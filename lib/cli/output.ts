@@ -5,7 +5,7 @@
 import type stringWidth from 'string-width'
 import { fstatSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { asLine, printable } from '../logger.js'
+import { asLine, printable, printableJson } from '../logger.js'
 
 const require = createRequire(import.meta.url)
 
@@ -114,4 +114,4 @@ export function sayTable(head: readonly string[], rows: readonly (readonly Cell[
 
 /** Ids have 64 bits, more than a reader of JSON may keep: they are strings. */
 export const plainJson = (value: unknown): string =>
-  JSON.stringify(value, (_, each: unknown) => (typeof each === 'bigint' ? each.toString() : each), 2)
+  printableJson(JSON.stringify(value, (_, each: unknown) => (typeof each === 'bigint' ? each.toString() : each), 2))

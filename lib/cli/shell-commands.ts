@@ -244,9 +244,10 @@ async function readPieces(file: string): Promise<Buffer[]> {
 /** An earlier one stays until all is written, and its log never stands beside the new file. */
 async function writeDump(file: string, main: Uint8Array, wal: Uint8Array): Promise<void> {
   const partial = `dump.${randomBytes(4).toString('hex')}.partial` // an earlier one may have been kept under such a name
+  const asNew = { flag: 'wx', mode: 0o600, flush: true } // in a shared directory a name may be somebody's link
   try {
-    await writeFile(partial, main, { mode: 0o600, flush: true })
-    await writeFile(`${partial}-wal`, wal, { mode: 0o600, flush: true })
+    await writeFile(partial, main, asNew)
+    await writeFile(`${partial}-wal`, wal, asNew)
     await rm(`${file}-wal`, { force: true })
   } catch (error) {
     await Promise.allSettled([rm(partial), rm(`${partial}-wal`)])

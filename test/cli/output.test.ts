@@ -3,7 +3,7 @@ import test from 'ava'
 import Table from 'cli-table3'
 import * as fc from 'fast-check'
 import stringWidth from 'string-width'
-import { tableOf, tableWithin } from '../../lib/cli/output.js'
+import { plainJson, tableOf, tableWithin } from '../../lib/cli/output.js'
 
 const cell = fc.string({
   unit: fc.constantFrom('a', ' ', '\n', 'é', 'e\u0301', '漢', '😀'),
@@ -36,4 +36,10 @@ test('all lines are equally wide and within the limit, and what is cut says so',
 
 test('a value of many lines is shown', (t) => {
   t.is(tableWithin(80, ['text'], [['a line of a document\n'.repeat(200_000)]]).text.split('\n').length, 200_005)
+})
+
+test('JSON has nothing that steers a terminal, and says the same', (t) => {
+  const name = '\u001b\u007f\u009b2J'
+  t.is(plainJson(name), String.raw`"\u001b\u007f\u009b2J"`)
+  t.is(JSON.parse(plainJson(name)), name)
 })

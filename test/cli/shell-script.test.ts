@@ -3,7 +3,7 @@ import test, { type ExecutionContext } from 'ava'
 import { spawn } from 'node:child_process'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
@@ -233,6 +233,25 @@ test('what a process of the same id has left, as in a container, is in the way o
     const child = spawn('sh', ['-c', ': >dump.$$.partial; exec "$@"', 'sh', ...args], { cwd })
     t.is(await text(child.stderr), '')
     t.deepEqual(readdirSync(cwd), [`dump.${child.pid}.partial`, ...files].sort())
+  }
+})
+
+test("neither writes through another user's link, who has seen the name of its first file", async (t) => {
+  await runHere('linked', 'CREATE TABLE t (a)')
+  const address = cluster.addresses[0]!
+  const knownName = `data:text/javascript,import crypto from 'node:crypto'; import { syncBuiltinESMExports } from 'node:module'
+    ; crypto.randomBytes = (bytes) => Buffer.alloc(bytes); syncBuiltinESMExports()`
+  for (const [command, last, link] of [
+    ['shell', `.dump ${address} linked`, 'dump.00000000.partial-wal'],
+    ['backup', 'dump', 'dump.00000000.partial.sha256'],
+  ] as const) {
+    const cwd = temporaryDirectory(t)
+    writeFileSync(path.join(cwd, 'victim'), 'as it was')
+    symlinkSync('victim', path.join(cwd, link))
+    const args = ['--import', knownName, cliPath, command, '-s', address, 'linked', last]
+    t.regex(await text(spawn(process.execPath, args, { cwd }).stderr), /EEXIST/)
+    t.is(readFileSync(path.join(cwd, 'victim'), 'utf8'), 'as it was')
+    t.deepEqual(readdirSync(cwd), ['victim'])
   }
 })
 

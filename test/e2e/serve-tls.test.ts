@@ -171,6 +171,12 @@ const bad: readonly (readonly [string, readonly string[], RegExp])[] = [
     /\/nowhere cannot be read \(ENOENT\)/,
   ],
 ]
+test('nor is a key repeated that is the value of another flag', (t) => {
+  const command = ['serve', '--id', '1', '--address', '127.0.0.1:1', '--dir', path.join(files(t).dir, 'data')]
+  const { stderr } = spawnSync(process.execPath, [cliPath, ...command, '--set', `tls.key=${key}`], { encoding: 'utf8' })
+  t.regex(stderr, /--set looks like a key; it must be name=value\n$/)
+})
+
 for (const [what, flags, words] of bad)
   test(`${what} is refused in one line, by every command`, (t) => {
     const data = path.join(files(t).dir, 'data')
