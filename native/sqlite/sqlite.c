@@ -109,6 +109,15 @@ static void ParseChainedWindow(struct Parse* parse, struct Window* window, struc
 // The comma makes all of its condition false.
 #define DQLITE_OF_pSel 0), (0 && pSel
 static int MayHaveSubtype(struct Parse* parse, struct Expr* value);
+#define sqlite3ValueFromExpr(...) DQLITE_VALUE_##__VA_ARGS__)
+#define DQLITE_VALUE_sqlite3 (sqlite3ValueFromExpr)(sqlite3
+#define DQLITE_VALUE_pH (sqlite3ValueFromExpr)(pH
+#define DQLITE_VALUE_pParse (sqlite3ValueFromExpr)(pParse
+#define DQLITE_VALUE_db ValueAsWritten(db
+#define DQLITE_VALUE_sqlite3VdbeDb(v) ValueAsWritten(sqlite3VdbeDb(v)
+struct sqlite3_value;
+static int ValueAsWritten(struct sqlite3* db, const struct Expr* constant, unsigned char encoding, unsigned char affinity,
+                          struct sqlite3_value** value);
 #define disableTerm(...) DQLITE_MET_##__VA_ARGS__)
 #define DQLITE_MET_WhereLevel (disableTerm)(WhereLevel
 #define DQLITE_MET_pLevel OnTermMet(pLevel
@@ -224,7 +233,6 @@ struct Fts3Table;
 struct Rtree;
 struct RtreeNode;
 struct Fts5Config;
-struct sqlite3_value;
 static int LoadAllSettings(struct Fts5Config* settings, int version);
 static void TakeSetting(struct Fts5Config* settings, const char* name, struct sqlite3_value* value, int* is_bad);
 static int InitRtreeWhole(struct Rtree* tree, struct sqlite3* db, const char* schema, const char* name, int is_new);
@@ -564,6 +572,21 @@ static int MayHaveSubtype(Parse* parse, Expr* value) {
   Walker walker = {.pParse = parse, .xExprCallback = LookForSubtype};
   sqlite3WalkExpr(&walker, value);
   return walker.eCode;
+}
+
+// Rows that are older than a column have its default. Before 3.55, and so while C dqlite leads, that of `TEXT DEFAULT 0.00` is '0.00' for
+// them, and their indexes say so. With '0.0' the same pages would be other rows, and a damaged database.
+static int ValueAsWritten(sqlite3* db, const Expr* constant, u8 encoding, u8 affinity, sqlite3_value** value) {
+  const Expr* number = constant;
+  while (number != 0 && (number->op == TK_UPLUS || number->op == TK_SPAN)) number = number->pLeft;
+  const int is_negative = number != 0 && number->op == TK_UMINUS;
+  if (is_negative) number = number->pLeft;
+  if (affinity != SQLITE_AFF_TEXT || number == 0 || number->op != TK_FLOAT)
+    return (sqlite3ValueFromExpr)(db, constant, encoding, affinity, value);
+  const Expr text = {.op = TK_STRING, .u.zToken = sqlite3MPrintf(db, "%s%s", is_negative ? "-" : "", number->u.zToken)};
+  const int rc = text.u.zToken == 0 ? SQLITE_NOMEM : (sqlite3ValueFromExpr)(db, &text, encoding, affinity, value);
+  sqlite3DbFree(db, text.u.zToken);
+  return rc;
 }
 
 #ifndef SQLITE_LIKE_DOESNT_MATCH_BLOBS

@@ -34,6 +34,17 @@ test('windows that double each other while they are parsed are refused, also in 
   t.is(value('SELECT a FROM t'), 1n)
 })
 
+test('a number that is the default of an added column of text is as it is written for older rows, and in their index', (t) => {
+  for (const number of ['0.00', '-1.10', '1e2']) {
+    const added = `ALTER TABLE t ADD a TEXT DEFAULT '${number}'; CREATE INDEX i ON t (a)`
+    const { run, editSchema, value } = start(t, `CREATE TABLE t (k); INSERT INTO t VALUES (1); ${added}`)
+    editSchema("replace(sql, '''', '')") // the pages that an older SQLite has made of the number
+    t.is(value('SELECT a FROM t NOT INDEXED'), number)
+    t.is(value('PRAGMA integrity_check'), 'ok')
+    t.notThrows(() => run("UPDATE t SET a = 'other'"))
+  }
+})
+
 test('json_pretty refuses JSONB whose values reach beyond their objects', (t) => {
   const { value } = start(t, 'CREATE TABLE t (a)')
   // Objects of three bytes: an empty key, and only the header of an array that has all the rest.
