@@ -175,8 +175,8 @@ export class Client extends Calls {
       lease: this.#forSql(this.#leases.whole),
       transact: (call, act, instead) => {
         const whole = () =>
-          this.#leases.inSteps(({ lend }) =>
-            this.#runOrElse(lend, call, act, (timeoutMs) => this.#inPlaceOf(call, lend, instead, timeoutMs)),
+          this.#leases.inSteps((steps) =>
+            this.#runOrElse(steps.lend, call, act, (timeoutMs) => this.#inPlaceOf(call, steps, instead, timeoutMs)),
           )
         return queryChannel.hasSubscribers ? tracedWhole(database, call, whole) : whole()
       },
@@ -350,7 +350,7 @@ export class Client extends Calls {
   }
 
   async #batch<R>(
-    { lend, doubt }: Steps,
+    steps: Steps,
     statements: readonly BatchStatement[],
     options: BatchOptions,
     what = 'the batch',
@@ -373,12 +373,9 @@ export class Client extends Calls {
     }
     const inOneRequest: Act<BatchResult<R>[]> = (session, deadline) =>
       batchOn(session, statements, options, rowOptions, deadline)
-    return await this.#runOrElse(lend, call, inOneRequest, (timeoutMs) => {
-      const rest = { ...options, timeoutMs }
-      const once = (more: { timeoutMs?: number }): Promise<BatchResult<R>[]> =>
-        this.#inPlaceOf(call, lend, (tx) => batchIn<R>(tx, statements, rest), more.timeoutMs ?? timeoutMs)
-      return call.isRepeatable ? this.#settled(doubt, rest, once) : once({})
-    })
+    return await this.#runOrElse(steps.lend, call, inOneRequest, (timeoutMs) =>
+      this.#inPlaceOf(call, steps, (tx) => batchIn<R>(tx, statements, { ...options, timeoutMs }), timeoutMs),
+    )
   }
 
   /** `instead` gets the rest of the call's time where the server cannot do `act`, which says so by PARSE. */
@@ -395,13 +392,15 @@ export class Client extends Calls {
 
   /** A transaction that stands for one call: its BEGIN and COMMIT go by that call's options, and not by the client's. */
   #inPlaceOf<T>(
-    { retryBusy = true, signal }: Call,
-    lend: Lend,
+    { retryBusy = true, signal, isRepeatable }: Call,
+    { lend, doubt }: Steps,
     callback: (tx: Transaction) => Promise<T>,
     timeoutMs: number,
   ): Promise<T> {
     const lendToBegin: Lend = (begin, act) => lend({ ...begin, retryBusy }, act)
-    return this.#transaction(lendToBegin, callback, { timeoutMs, signal }, timeoutMs)
+    const once = ({ timeoutMs: leftMs = timeoutMs }): Promise<T> =>
+      this.#transaction(lendToBegin, callback, { timeoutMs: leftMs, signal }, leftMs)
+    return isRepeatable ? this.#settled(doubt, { timeoutMs, signal }, once) : once({})
   }
 
   protected checkSessionState(sql: string): void {

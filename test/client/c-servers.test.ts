@@ -74,6 +74,16 @@ test('a query with RETURNING that 1.18.1 refuses has written, until its transact
   t.regex(alone.message, /^this version of C dqlite gives no rows/)
 })
 
+test('one that is idempotent is repeated when the COMMIT around it gets no answer', async (t) => {
+  const server = await fakeServer(t, (_request, connection, sql) =>
+    sql === 'COMMIT' && server.asked('COMMIT') <= 2 ? connection.close() : undefined,
+  )
+  const db = clientOf(t, [server])
+  t.is((await failure(t, db.query(returning))).outcome, 'unknown')
+  await db.query(returning, [], { idempotent: true })
+  t.is(server.asked(returning), 3)
+})
+
 test('"nonempty statement tail" for a single statement is how 1.18.7 says BUSY', async (t) => {
   const server = await fakeServer(t, failsOnce(returning, 1, 'nonempty statement tail'))
   const db = clientOf(t, [server])
