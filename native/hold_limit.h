@@ -12,8 +12,8 @@ class HoldLimit {
   HoldLimit() = default;  // none
   explicit HoldLimit(std::chrono::nanoseconds max) : max_(max) {}
 
-  // From the thread that is held, after each hundred steps. Its time counts from the first reading: so a statement that is as short as
-  // it looked never fails for its functions or its values, and asks no clock, which is a system call.
+  // From the thread that is held, after each hundred steps. Its time counts from the first reading: so a statement of less than 2,000
+  // steps never fails for its functions or its values, and most ask no clock, which is a system call.
   void OnProgress() {
     if (max_ == std::chrono::nanoseconds::max() || ++calls_ % kCallsPerReading != 0) return;
     const std::chrono::nanoseconds now = ProcessorTimeOfThread();

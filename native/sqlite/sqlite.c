@@ -437,15 +437,15 @@ static int(analysisLoader)(void* loading, int count, char** values, char** names
 // a table is passed over, as a view is.
 static int LoadStatistics(int* callers_rc, sqlite3* db, int schema) {
   Table* const table = sqlite3FindTable(db, "sqlite_stat1", db->aDb[schema].zDbSName);
-  const int computes = table != 0 && IsOrdinaryTable(table) && table->u.tab.pDfltList != 0;  // has both kinds
-  if (computes) table->eTabType = TABTYP_VIEW;
+  const int is_passed_over = table != 0 && IsOrdinaryTable(table) && table->u.tab.pDfltList != 0;  // has both kinds
+  if (is_passed_over) table->eTabType = TABTYP_VIEW;
   const int bytes_max = db->aLimit[SQLITE_LIMIT_LENGTH];
   // Beside that hook a lower limit means something else: short_values.c.
   if (db->xCommitCallback == 0) db->aLimit[SQLITE_LIMIT_LENGTH] = MIN(bytes_max, DQLITE_STATISTICS_BYTES_MAX);
   statistics_bytes_left = DQLITE_STATISTICS_BYTES_MAX;
   const int rc = (sqlite3AnalysisLoad)(db, schema);
   db->aLimit[SQLITE_LIMIT_LENGTH] = bytes_max;
-  if (computes) table->eTabType = TABTYP_NORM;
+  if (is_passed_over) table->eTabType = TABTYP_NORM;
   if (IsFromOutside(db, rc)) return *callers_rc = rc;
   return rc == SQLITE_TOOBIG || statistics_bytes_left < 0 ? SQLITE_OK : rc;  // or ANALYZE would fail
 }
