@@ -7,7 +7,7 @@ import { types } from 'node:util'
 import { aboutUnfit, dateText, isBytes, isDate, isTransferred } from '../codec/tuple.js'
 import type { SqlFunction } from '../engine/addon-engine.js'
 import type { Extension } from '../engine/engine.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, messageOf } from '../errors.js'
 import { refuseUnknown, shown } from '../options.js'
 
 /**
@@ -114,16 +114,9 @@ function telling<Result>(call: (...values: Value[]) => Result): (...values: unkn
     try {
       return call(...values)
     } catch (error) {
-      throw new Error(textOf(error))
+      // Not `instanceof`, which a proxy can make throw.
+      throw new Error(Error.isError(error) ? messageOf(error) : `it threw ${messageOf(error)}`)
     }
-  }
-}
-
-function textOf(thrown: unknown): string {
-  try {
-    return thrown instanceof Error ? String(thrown.message) : `it threw ${String(thrown)}`
-  } catch {
-    return 'it threw something that has no text'
   }
 }
 

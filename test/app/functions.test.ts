@@ -1,5 +1,6 @@
 /** Functions and aggregates in JavaScript, and what they may do to their node: whole members, in this process. */
 import test from 'ava'
+import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import path from 'node:path'
 import { runInNewContext } from 'node:vm'
@@ -133,6 +134,11 @@ test('what goes wrong in a function is the error of its statement, which changes
     dumb: () => {
       throw Object.create(null) // eslint-disable-line @typescript-eslint/only-throw-error
     },
+    // What its text throws has a getter, which the addon would run.
+    sly: () => {
+      const within = Object.defineProperty(new Error(), 'message', { get: () => assert.fail() })
+      throw { toString: () => assert.fail(within) } // eslint-disable-line @typescript-eslint/only-throw-error
+    },
     long: () => {
       throw new Error('é'.repeat(1e6))
     },
@@ -166,6 +172,7 @@ test('what goes wrong in a function is the error of its statement, which changes
   for (const [call, message] of [
     ['thrown()', /^thrown\(\) failed: it threw null$/],
     ['dumb()', /^dumb\(\) failed: it threw something that has no text$/],
+    ['sly()', /^sly\(\) failed: it threw something that has no text$/],
     ['long()', /^long\(\) failed: é{492}$/],
     ['later()', /gave a promise/],
     ['moved()', /were transferred/],
