@@ -242,7 +242,8 @@ const harmlessPragmas = new Set([...askingPragmas, 'optimize', 'incremental_vacu
 
 /** Tables that only their connection sees, and that hide others of the same name. A quoted schema may be `temp`. */
 const mayCreateTemporary = /(?:^|;)\s*create\s(?:\s*temp(?:orary)?\b|[^;(]*?(?:\btemp|'')\s*\.)/i
-const writesTemporary = /\b(?:analyze\b\s*(?:temp\b|'')|pragma\b\s*(?:temp|'')\s*\.)/i
+const writesTemporary =
+  /\b(?:analyze\b\s*(?:temp\b|'')|pragma\s+temp\s*\.|pragma\s*''\s*\.\s*(?:user_version|application_id)\s*[=(])/i
 const attaches = /(?:^|;)\s*attach\b/i
 
 const createsInTemp =

@@ -196,3 +196,13 @@ test('PRAGMA foreign_keys is known however its words are quoted, and behind empt
   ])
     t.is(aboutForeignKeys(sql), undefined, sql)
 })
+
+test('a PRAGMA on a quoted schema costs its session only if it may write to the temporary one', (t) => {
+  for (const sql of ['PRAGMA "main".table_info(t)', 'PRAGMA "main".user_version']) t.false(setsConnection(sql), sql)
+  for (const sql of [
+    'PRAGMA"temp".user_version(1)',
+    'PRAGMA [temp].application_id = 1',
+    'PRAGMA "temp"."user_version" = 1',
+  ])
+    t.true(setsConnection(sql), sql)
+})
