@@ -10,39 +10,8 @@
 #include <utility>
 
 #include "page_file.h"
-#include "sqlite/short_values.h"
+#include "sqlite/additions.h"
 #include "statement_kind.h"
-
-// sqlite/sqlite.c
-extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
-extern "C" void dqlite_clear_interrupt(sqlite3* db);
-extern "C" void dqlite_roll_back(sqlite3* db);
-extern "C" void dqlite_forget_error_text(sqlite3* db);
-extern "C" void dqlite_journal_if_keys_are_computed(sqlite3* db, const char* name, const char* schema);
-extern "C" int dqlite_has_other_schema(sqlite3* db, sqlite3_stmt* statement);
-extern "C" int dqlite_forget_old_schema(sqlite3* db);
-extern "C" int dqlite_is_schema_larger(sqlite3* db, sqlite3_int64 bytes);
-extern "C" int dqlite_has_schema(sqlite3* db);
-extern "C" int dqlite_knows_schema(sqlite3* db, unsigned likely_cookie);
-extern "C" int dqlite_has_changed_schema(sqlite3* db);
-extern "C" void* dqlite_take_schema(sqlite3* db);
-extern "C" void dqlite_free_schema(void* schema);
-extern "C" int dqlite_close(sqlite3* db);
-extern "C" int dqlite_has_unwritten_words(sqlite3* db);
-extern "C" int dqlite_may_merge(sqlite3* db);
-extern "C" int dqlite_defers_foreign_keys(const sqlite3* db);
-extern "C" void dqlite_expire_all(sqlite3* db);
-extern "C" void dqlite_forget_empty_schema(sqlite3* db);
-extern "C" void dqlite_set_cache_kib(sqlite3* db, int kib);
-extern "C" int dqlite_has_savepoint(sqlite3* db);
-extern "C" int dqlite_pages_to_commit(sqlite3* db, int most);
-extern "C" sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written);
-extern "C" sqlite3_int64 dqlite_value_bytes(sqlite3_stmt* statement);
-extern "C" int dqlite_is_connecting(sqlite3* db);
-extern "C" int dqlite_runs_inner_statement(sqlite3* db);
-extern "C" int dqlite_is_reading_schema(sqlite3* db);
-extern "C" int dqlite_mend_modules(sqlite3* db);
-extern "C" void dqlite_limit_searches();
 
 namespace engine {
 

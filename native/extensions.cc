@@ -26,7 +26,7 @@ std::string LoadOne(sqlite3* db, const std::string& path, const std::string& ent
 Extensions::~Extensions() { sqlite3_close(pin_); }
 
 std::string Extensions::Add(const std::string& path, const std::string& entry_point) {
-  // Ours are not found so (OpenLibrary of sqlite/sqlite.c). This one would share that variable.
+  // Ours are not found so (OpenLibrary of sqlite/host.c). This one would share that variable.
   if (dlsym(RTLD_DEFAULT, "sqlite3_api") != nullptr) {
     return "another SQLite in this process has loaded an extension, and each would call the wrong one: start the member first";
   }

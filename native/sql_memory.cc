@@ -12,11 +12,7 @@
 #include <utility>
 #include <vector>
 
-// sqlite/sqlite.c
-extern "C" int dqlite_is_compiling(sqlite3* db);
-extern "C" int dqlite_descriptor_of(const sqlite3_file* file);
-extern "C" int dqlite_claim_temporary_pages(sqlite3* db);
-extern "C" const int dqlite_claim_control;
+#include "sqlite/additions.h"
 
 namespace sql_memory {
 

@@ -8,7 +8,7 @@
 #include <new>
 #include <utility>
 
-extern "C" const char dqlite_vfs_prefix[];  // sqlite/commits.c
+#include "sqlite/additions.h"
 
 namespace vfs {
 

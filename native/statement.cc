@@ -8,31 +8,8 @@
 #include <utility>
 
 #include "connection.h"
-#include "sqlite/short_values.h"
+#include "sqlite/additions.h"
 #include "statement_kind.h"
-
-// sqlite/sqlite.c
-extern "C" void dqlite_set_changes(sqlite3* db, sqlite3_int64 changes, sqlite3_int64 total_changes);
-extern "C" void dqlite_clear_interrupt(sqlite3* db);
-extern "C" void dqlite_roll_back(sqlite3* db);
-extern "C" int dqlite_forget_old_schema(sqlite3* db);
-extern "C" int dqlite_may_merge(sqlite3* db);
-extern "C" int dqlite_needs_schema(sqlite3_stmt* statement);
-extern "C" int dqlite_is_expired(sqlite3_stmt* statement);
-extern "C" int dqlite_is_outdated(sqlite3_stmt* statement);
-extern "C" int dqlite_is_as_new(sqlite3_stmt* statement, unsigned likely_cookie);
-extern "C" void dqlite_expire(sqlite3_stmt* statement);
-extern "C" void dqlite_expire_all(sqlite3* db);
-extern "C" void dqlite_expire_old_explain(sqlite3_stmt* statement);
-extern "C" int dqlite_uses_attached(sqlite3_stmt* statement);
-extern "C" int dqlite_counts_changes(sqlite3_stmt* statement);
-extern "C" int dqlite_keeps_changes(sqlite3_stmt* statement);
-extern "C" int dqlite_yields_counts(sqlite3* db);
-extern "C" void dqlite_spare_journal(sqlite3_stmt* statement);
-extern "C" int dqlite_has_written_to_module(const sqlite3* db);
-extern "C" sqlite3_int64 dqlite_temporary_pages(sqlite3* db, int if_written);
-extern "C" int dqlite_count_steps(sqlite3_stmt* statement);
-extern "C" int dqlite_look_at_program(sqlite3_stmt* statement);
 
 namespace engine {
 
@@ -57,7 +34,6 @@ constexpr size_t kInlineCommandBytes = 256 * 1024;
 constexpr size_t kKeptValuesBytesMax = 4096;
 // After a trial that was given up: for its values, or its journal, it may be so each time, however quick it is.
 constexpr int kRunsWithoutTrial = 16;
-constexpr int kLoops = 1, kLongStep = 2, kVirtual = 4, kRandom = 8;  // of what dqlite_look_at_program finds
 // SQLite looks at the budget only where it jumps, and fills a list for IN without: so many steps are 4,000 values, and take 4 ms.
 constexpr int kInlineStepsMax = 12000;
 // Of a statement that has the loop without a budget. Beyond them it fails, and its transaction is rolled back.
@@ -108,7 +84,7 @@ bool Statement::depends_on_connection() const {
 bool Statement::is_transaction() const { return (kind_ & kTransaction) != 0; }
 bool Statement::is_boundary() const { return (kind_ & kBoundary) != 0; }
 bool Statement::may_commit() const { return (kind_ & kMayCommit) != 0; }
-bool Statement::DrawsLots() { return (LookAtProgram() & kRandom) != 0; }
+bool Statement::DrawsLots() { return (LookAtProgram() & DQLITE_RANDOM) != 0; }
 
 bool Statement::ReadsCommitted() const { return read_only_ && (kind_ & (kTransaction | kAttach | kPragmaSets)) == 0; }
 
@@ -128,7 +104,8 @@ bool Statement::PrefersWorker(bool may_try) {
   if ((kind_ & (kTransaction | kPragma)) != 0) return false;
   if (!read_only_ && connection_->in_transaction() && (LacksLargeSchema() || dqlite_is_outdated(handle_) != 0)) return true;
   if (!read_only_ && dqlite_may_merge(connection_->db_) != 0) return true;
-  return was_slow_ || ((LookAtProgram() & (kLoops | kLongStep)) != 0 && !(may_try && runs_without_trial_ == 0 && MayBeginAnew()));
+  return was_slow_ || ((LookAtProgram() & (DQLITE_LOOPS | DQLITE_LONG_STEP)) != 0 &&
+                       !(may_try && runs_without_trial_ == 0 && MayBeginAnew()));
 }
 
 bool Statement::LacksLargeSchema() {
@@ -143,13 +120,13 @@ bool Statement::ChangesLargeSchema() {
 bool Statement::MayWrite() {
   if (!read_only_) return true;
   // In any schema: the table may be a temporary one.
-  return sqlite3_txn_state(connection_->db_, nullptr) == SQLITE_TXN_WRITE && (LookAtProgram() & kVirtual) != 0;
+  return sqlite3_txn_state(connection_->db_, nullptr) == SQLITE_TXN_WRITE && (LookAtProgram() & DQLITE_VIRTUAL) != 0;
 }
 
-// A write within a transaction for which there is a way back (sqlite/short_values.h). Not one that does without `main`: on a worker
+// A write within a transaction for which there is a way back (sqlite/additions.h). Not one that does without `main`: on a worker
 // it would get a view of that, which a later write might find too old.
 bool Statement::MayBeginAnew() {
-  return changes_rows() && (LookAtProgram() & (kLongStep | kVirtual)) == 0 && dqlite_needs_schema(handle_) != 0 &&
+  return changes_rows() && (LookAtProgram() & (DQLITE_LONG_STEP | DQLITE_VIRTUAL)) == 0 && dqlite_needs_schema(handle_) != 0 &&
          !connection_->has_extensions_ && dqlite_has_written_to_module(connection_->db_) == 0;
 }
 
@@ -163,7 +140,7 @@ bool Statement::may_have_long_step() const {
 
 bool Statement::HasLongStep() {
   if (dqlite_count_steps(handle_) > kInlineStepsMax) return true;
-  if (!may_have_long_step() || (LookAtProgram() & kLongStep) == 0) return false;
+  if (!may_have_long_step() || (LookAtProgram() & DQLITE_LONG_STEP) == 0) return false;
   return connection_->database()->LivePages() > DQLITE_INLINE_STEP_PAGES ||
          dqlite_temporary_pages(connection_->db_, 0) > DQLITE_INLINE_COPIED_PAGES;
 }
@@ -338,7 +315,7 @@ Outcome Statement::Run(bool on_worker, size_t batch_bytes) {
   // trial. Any other write that is interrupted rolls back the whole transaction it is in, so it has no budget.
   const bool own_transaction = around_ == Around::kWrite || sqlite3_get_autocommit(connection->db_);
   const bool may_begin_anew = !on_worker && !rows_left_ && !own_transaction && MayBeginAnew();
-  const bool is_trial = may_begin_anew && (LookAtProgram() & kLoops) != 0;  // others are spared its journal
+  const bool is_trial = may_begin_anew && (LookAtProgram() & DQLITE_LOOPS) != 0;  // others are spared its journal
   const bool may_be_undone = is_trial || (!rows_left_ && (kind_ & kTransaction) == 0 && (own_transaction || !MayWrite()));
   const dqlite_way_back way_back = is_trial ? DQLITE_JOURNAL : may_be_undone ? DQLITE_ROLLBACK : DQLITE_NO_CHANGE;
   const auto begun = std::chrono::steady_clock::now();

@@ -140,7 +140,7 @@ class Statement {
   bool LacksLargeSchema();
   bool ChangesLargeSchema();
   int LookAtProgram();
-  bool IsLookup();  // sqlite/short_values.h
+  bool IsLookup();  // sqlite/additions.h
   int InlineValueBytesMax();
 
   std::shared_ptr<Connection> connection_;

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <cstring>
 
-extern "C" int dqlite_next_token(const char* sql, int* is_of_shape);
+#include "sqlite/additions.h"
 
 namespace engine {
 

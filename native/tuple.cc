@@ -3,8 +3,7 @@
 
 #include <utility>
 
-// sqlite/sqlite.c
-extern "C" int dqlite_is_planned_for(sqlite3_stmt* statement, int parameter, int type, const void* bytes, size_t length);
+#include "sqlite/additions.h"
 
 namespace tuple {
 

@@ -33,8 +33,6 @@ static int WriteHeaderFirst(u8* header, WalWriter* writer, void* part, int bytes
   return rc == SQLITE_OK ? (walWriteToLog)(writer, part, bytes, offset) : rc;
 }
 
-unsigned dqlite_newest_frame_at_most(sqlite3_file* file, unsigned page_number);  // sqlite_vfs.cc
-
 // SQLite looks for a page in each region of the index, from the end of the view backwards, and behind a long reader there are
 // hundreds. The VFS knows in which to begin (decision 10). The header is the connection's own copy.
 static int FindFrameFromNewest(Wal* wal, unsigned page_number, unsigned* frame) {

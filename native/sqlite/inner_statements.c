@@ -79,8 +79,6 @@ static int IsHalfDone(const Vdbe* program) {
   return run != 0 && run->outer == 0 && run->has_changed && !program->readOnly && (program->iStatement == 0 || !run->has_own_journal);
 }
 
-int dqlite_has_unwritten_words(sqlite3* db);  // modules.c
-
 // A table that a trigger has emptied at once shows only in the counts, as does what a module of an extension was given.
 static int HasNothingToKeep(const Run* run) {
   sqlite3* const db = run->program->db;

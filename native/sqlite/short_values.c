@@ -2,8 +2,6 @@
 // short, and what needs a longer one begins anew on a worker (decision 5). A part of sqlite.c, which has SQLite call some of these in
 // place of its own: knows SQLite's inside, and neither loop nor workers.
 
-#include "short_values.h"
-
 typedef struct {
   // Not every longer value is an error: for a blob in the text, and for what FTS5 and R-Tree bind to their own statements, SQLite
   // goes on with NULL and tells only the parser, if one is at work. Yet others, as a long DEFAULT, it takes for lack of memory.
