@@ -23,6 +23,8 @@ interface KnexTransaction {
   readonly transactor: Knex.Transaction
   readonly trxClient: Knex.Client
   outerTx: KnexTransaction | null
+  /** Ours: it has no callback that works in it. A nested one is a savepoint then, which nobody has to release. */
+  isHandedOut?: boolean
   isCompleted(): boolean
   /** The first ends the outermost one, the others a nested one. */
   commit(connection: KnexConnection, value: unknown): Promise<unknown>
@@ -56,7 +58,7 @@ class KnexConnection extends Connection {
   /** Knex's mark: a query has run beyond its `timeout`, and nobody waits for it any more. */
   declare __knex__disposed?: unknown
   readonly givenUp = new AbortController()
-  /** Nested transactions that have begun with a callback; some may have ended. */
+  /** Nested transactions that have begun; some may have ended. */
   nested: KnexTransaction[] = []
 }
 
@@ -87,9 +89,25 @@ function onlyIfMissing(sql: string, config: Knex.MigratorConfig | undefined): st
   return sql === `${insert} values (?)` ? `${insert} select ? where not exists (select 1 from ${lock})` : sql
 }
 
-/** `await knex.transaction()` has no callback: Knex gives the `resolve` of a promise in its place. */
-const isResolver = (callback: unknown): boolean =>
-  typeof callback === 'function' && callback.name === '' && String(callback).endsWith('{ [native code] }')
+type Callback = (transactor: Knex.Transaction) => unknown
+
+/**
+ * `await knex.transaction()` and Objection's `startTransaction` have a callback that only resolves a promise with the transaction,
+ * which that promise asks for its `then`.
+ */
+const noticingHandOut =
+  (callback: Callback, onHandedOut: () => void): Callback =>
+  (transactor) => {
+    let isAsked = false
+    Object.defineProperty(transactor, 'then', { configurable: true, get: () => void (isAsked = true) })
+    try {
+      const result = callback(transactor)
+      if (isAsked && result === undefined) onHandedOut()
+      return result
+    } finally {
+      Reflect.deleteProperty(transactor, 'then')
+    }
+  }
 
 /**
  * Knex's `commit()` resolves whatever became of it, and rejects the promise of the transaction, which nobody has who gave no
@@ -126,7 +144,9 @@ const isWithin = ({ outerTx }: KnexTransaction, outer: KnexTransaction): boolean
 function refuseEndAroundOpen(transaction: KnexTransaction, end: 'commit' | 'release'): void {
   const asKnexDoes = transaction[end].bind(transaction)
   transaction[end] = (connection, value) =>
-    connection.nested.some((inner) => !inner.isCompleted() && isWithin(inner, transaction))
+    connection.nested.some(
+      (inner) => !inner.isCompleted() && inner.isHandedOut !== true && isWithin(inner, transaction),
+    )
       ? transaction.transactor.rollback(new DqliteError('SQLITE_ERROR', 'a nested transaction is still open'))
       : asKnexDoes(connection, value)
 }
@@ -187,8 +207,12 @@ export function dqlite(database: Client): typeof Knex.Client {
     }
 
     /** What only reads need not wait for writers; isolation is always the highest. */
-    override transaction(...args: unknown[]): ReturnType<SqliteClient['transaction']> {
-      const transaction = super.transaction(...args)
+    override transaction(callback: unknown, ...rest: unknown[]): ReturnType<SqliteClient['transaction']> {
+      const onHandedOut = (): void => {
+        transaction.isHandedOut = true
+        tellOfFailedCommit(transaction, this.transacting === true)
+      }
+      const transaction = super.transaction(noticingHandOut(callback as Callback, onHandedOut), ...rest)
       // Knex does not tell the one around a rebuild where it is. That would go on behind a ROLLBACK, a commit for each statement.
       transaction.outerTx ??= transactionOf.get(this) ?? null
       const begun = async (statement: Promise<unknown>): Promise<void> => {
@@ -199,16 +223,13 @@ export function dqlite(database: Client): typeof Knex.Client {
       }
       const savepoint = (transaction as KnexTransaction).savepoint.bind(transaction)
       const beginNested = (connection: KnexConnection): Promise<void> => {
-        // Without a callback it is a savepoint, which nobody has to release.
-        if (!isResolver(args[0]))
-          connection.nested = [...connection.nested.filter((other) => !other.isCompleted()), transaction]
+        connection.nested = [...connection.nested.filter((other) => !other.isCompleted()), transaction]
         return begun(savepoint(connection))
       }
       Object.assign(transaction, { savepoint: beginNested })
       transaction.begin = (connection) =>
         begun(transaction.query(connection, transaction.readOnly === true ? 'BEGIN DEFERRED' : 'BEGIN IMMEDIATE'))
       for (const end of ['commit', 'release'] as const) refuseEndAroundOpen(transaction, end)
-      if (isResolver(args[0])) tellOfFailedCommit(transaction, this.transacting === true)
       return transaction
     }
 

@@ -575,6 +575,31 @@ test('Knex: who commits by himself hears that it has failed', async (t) => {
   t.deepEqual(await db('person').select(), [])
 })
 
+/** As Objection's `startTransaction`: only `commit()` is left to tell what became of it. */
+const handedOut = (db: Knex): Promise<Knex.Transaction> =>
+  new Promise((resolve, reject) => void db.transaction((trx) => void resolve(trx)).catch(reject))
+
+test('Knex: so does who has got it from a callback of his own, and a nested one of those need not be ended', async (t) => {
+  const client = await open('handed-out')
+  const db = makeKnex({ client: dqlite(client), log })
+  t.teardown(() => db.destroy())
+  await createTables(db)
+  const lost = await handedOut(db)
+  await lost('person').insert({ name: 'Lost' })
+  await client.transfer()
+  t.regex(String(await codeOf(lost.commit())), /NOT_LEADER|LEADERSHIP_LOST|CONNECTION_LOST/)
+  const outer = await handedOut(db)
+  await (await handedOut(outer))('person').insert({ name: 'Ada' })
+  await outer.commit()
+  t.deepEqual(await db('person').pluck('name'), ['Ada'])
+})
+
+test('Knex: a nested transaction whose callback commits by itself, later, is still open', async (t) => {
+  const db = await knex(t, 'self-committing')
+  const leavesOpen = (trx: Knex.Transaction) => new Promise<void>((begun) => void trx.transaction(() => begun()))
+  await t.throwsAsync(db.transaction(leavesOpen), { message: 'a nested transaction is still open' })
+})
+
 test('Knex: no write fails for a handover, though without foreign keys each is a transaction', async (t) => {
   const nodes = await startNodes(t, 3, { limits: { drainMsMax: 60_000, electionTimeoutMs: 60_000 } })
   const client = clientOf(t, nodes)

@@ -205,6 +205,19 @@ test("TypeORM: after an upsert, or where rows are ignored, no entity has another
   t.deepEqual((await manager.upsert(note, { name: 'a', body: [] }, ['name'])).identifiers, [{ id: saved.id }])
 })
 
+test('TypeORM: entities get their ids though a library has replaced createQueryBuilder', async (t) => {
+  const source = await sourceOn(await open('replaced'))
+  // As typeorm-transactional does.
+  source.createQueryBuilder = (...given: unknown[]) =>
+    DataSource.prototype.createQueryBuilder.apply(source, given as []) as never
+  const saved = await addWithPet(source.manager, 'Ada')
+  await source.manager.save(person, Object.assign(saved, { name: 'Grace' }))
+  t.deepEqual(await names(source.manager), ['Grace'])
+  t.deepEqual([...(await source.query<object[]>('SELECT ownerId FROM pet'))], [{ ownerId: 1 }])
+  const { identifiers } = await source.createQueryBuilder().insert().into(person).values({ name: 'new' }).execute()
+  t.deepEqual(identifiers, [{ id: 2 }])
+})
+
 test('TypeORM: transactions at once lose no update, and a query beside one sees nothing of it', async (t) => {
   const { manager } = await sourceOn(await open('together'))
   await manager.transaction(async (tx) => {
