@@ -8,9 +8,10 @@
 const charactersMax = 2000
 
 // In this order: comments; names in quotes; parameters; blanks, as U+FEFF is one to SQLite; words; values as text, blob or number. What is cut off has no end.
-// Brackets belong to a parameter's name, as in Tcl, and may hold a lone quote: nothing is shown from there on.
+// Brackets belong to a parameter's name, as in Tcl, and may hold a lone quote: nothing is shown from there on. Nor behind a text
+// that runs into a word, as 'O'Brien' does: what follows is inside out.
 const parts =
-  /--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*(?:"|$)|`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|\?\w+|[:@$#][\w$:\u0080-\uffff]+(?:\([\s\S]*)?|x?'[^']*(?:'|$)(?:'[^']*(?:'|$))*|\s|[a-z_\u0080-\uffff][\w$\u0080-\uffff]*|(?:\d|\.\d)(?:[\w.]|(?<=e)[-+](?=\d))*/gi
+  /--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*(?:"|$)|`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|\?\w+|[:@$#][\w$:\u0080-\uffff]+(?:\([\s\S]*)?|x?'[^']*(?:'|$)(?:'[^']*(?:'|$))*(?:[\w\u0080-\uffff][\s\S]*)?|\s|[a-z_\u0080-\uffff][\w$\u0080-\uffff]*|(?:\d|\.\d)(?:[\w.]|(?<=e)[-+](?=\d))*/gi
 
 /** Once comments are gone and words are one space apart. Of two ends in quotes (`"a""b"`) both are one part. */
 const quoted = /`[^`]*(?:`|$)|\[[^\]]*(?:\]|$)|"[^"]*(?:"|$)(?:"[^"]*(?:"|$))*/g
@@ -82,6 +83,9 @@ function onlyNames(text: string, hasName: HasName): string {
 const beforeValue =
   /(no such (?:column|table|function|database|savepoint|tokenizer)|unknown (?:special query|tokenizer)|malformed MATCH expression|parse error in rank function|hex literal too big): (.*)/s
 
+/** A column without a name goes by its expression. */
+const expressions = /(?<=CHECK constraint failed: ).*|(?<=\bcolumn ).*(?= holds an integer that a number cannot)/s
+
 /** SQLite repeats what it does not understand, and that can be a piece of a value. `shownSql`: its statement, without them. */
 export function errorWithoutValues(message: string, shownSql: string): string {
   // Drizzle's errors may end a transaction. In any other these words are part of a value, whose quotes must stay whole.
@@ -95,5 +99,5 @@ export function errorWithoutValues(message: string, shownSql: string): string {
   return unquoted
     .replace(beforeValue, (all, what: string, rest: string) => (rest.split('.').every(isShown) ? all : `${what}: ?`))
     .replace(/(?<=fts5: missing row )-?\d+/, '?')
-    .replace(/(?<=CHECK constraint failed: ).*/s, (condition) => withoutValues(condition))
+    .replace(expressions, (expression) => withoutValues(expression))
 }

@@ -276,8 +276,8 @@ bool SqlFunctions::ToJavaScript(const Function& function, const Question& questi
         } else if (std::abs(static_cast<double>(integer)) <= kSafeIntegerMax) {
           status = napi_create_double(env_, static_cast<double>(integer), &converted);
         } else {
-          *problem = "argument " + std::to_string(i + 1) + " is " + std::to_string(integer) +
-                     ", which a number cannot hold; define the function with integers: 'bigint'";
+          *problem = "argument " + std::to_string(i + 1) +
+                     " is an integer that a number cannot hold; define the function with integers: 'bigint'";
           return false;
         }
         break;

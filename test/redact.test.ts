@@ -29,6 +29,10 @@ const cases: readonly (readonly [sql: string, shown: string])[] = [
   ["SELECT my$f('secret')", 'SELECT my$f(?)'],
   ["SELECT 1 -- password 'x'\n, 2 /* 3 */", 'SELECT ? , ?'],
   ["SELECT 'never ends", 'SELECT ?'],
+  // A quote that nobody has doubled: from there on the values stand outside of the quotes.
+  ["SELECT 'O'Brien', 'secret'", 'SELECT ?'],
+  ["SELECT 'd\\'Évry', 'secret'", 'SELECT ?'],
+  ["SELECT a LIKE 'b' ESCAPE '\\' AND c", 'SELECT a LIKE ? ESCAPE ? AND c'],
   ["SELECT 'a' 'b'", 'SELECT ? ?'],
   ['SELECT\t\ufeff4111, \u00a04112', 'SELECT ?, ?'],
   ['', ''],
@@ -119,6 +123,7 @@ test('an error keeps the names that its statement shows, and nothing else that m
     ['no such table: main.t'],
     ['UNIQUE constraint failed: person.name'],
     ['CHECK constraint failed: is_adult'],
+    ['column id+4111 holds an integer that a number cannot', 'column id+? holds an integer that a number cannot'],
     ['CHECK constraint failed: a<>4111', 'CHECK constraint failed: a<>?'],
     ['no such table: secret', 'no such table: ?'],
     ['no such function: secret', 'no such function: ?'],

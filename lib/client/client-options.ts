@@ -98,7 +98,8 @@ export interface TransactionOptions {
   readonly signal?: AbortSignal | undefined
   /**
    * How often the callback runs at most; it runs again only if nothing was committed. Default: the client's
-   * `transactionRunsMax`. With a `key` the count begins anew after a COMMIT whose outcome is unknown.
+   * `transactionRunsMax`. With a `key` the count begins anew after a COMMIT whose outcome is unknown, and
+   * tries that fail while they look for the key count, too: when it is used up that outcome stays unknown.
    */
   readonly runsMax?: number
   /**

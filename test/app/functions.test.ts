@@ -66,7 +66,7 @@ test('values go in and out as those of a client', async (t) => {
   )
   await t.throwsAsync(db.query('SELECT see(9007199254740992)'), {
     code: 'SQLITE_ERROR',
-    message: /^see\(\) failed: argument 1 is 9007199254740992, .*integers: 'bigint'/,
+    message: /^see\(\) failed: argument 1 is an integer that a number cannot hold; .*integers: 'bigint'/,
   })
   await t.throwsAsync(db.query('SELECT give()'), { message: /wrong number of arguments/ })
 })
