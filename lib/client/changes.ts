@@ -38,6 +38,8 @@ const pauseMsDefault = 20
 const pauseMsRange = { unit: 'ms', min: 0, max: 86_400_000 }
 /** An idle leader is not asked more often, however short `probeTimeoutMs` is. */
 const waitMsMin = 50
+/** An answer that is later by so many times `silenceMs` is asked for on a new connection. */
+const overdueSilences = 2
 /** Of watches, in the client's line; more wait for a turn. With far fewer, hundreds of other callers would starve them. */
 const waitingQueriesMax = 256
 
@@ -48,8 +50,8 @@ export interface ChangesOptions extends Pick<
   /** For so long there may be no leader. */
   readonly timeoutMs: number
   readonly onChange: () => void
-  /** Another server leads than this one, which did. */
-  readonly onReplaced: (address: string) => void
+  /** Connections to this server, which led, are of no use: another one leads, or one of them has died without a word. */
+  readonly onLost: (address: string) => void
 }
 
 export class Changes {
@@ -159,15 +161,30 @@ export class Changes {
       call,
       async (session, deadline) => {
         const known = this.#seen?.session === session ? this.#seen.version : undefined
-        const version = await session.version(known, this.#waitMs, deadline)
+        const version = await this.#versionAt(session, known, deadline)
         if (version === known) return
         const former = this.#seen?.session.address
-        if (former !== undefined && former !== session.address) this.#options.onReplaced(former)
+        if (former !== undefined && former !== session.address) this.#options.onLost(former)
         this.#seen = { session, version }
         this.#count++
         this.#options.onChange()
       },
     ).finally(() => (this.#asking = undefined)))
+  }
+
+  /** Unlike a query's, this answer is due at a known time. The pool would go on waiting while the leader answers new connections. */
+  async #versionAt(session: Session, known: number | undefined, deadline: Deadline): Promise<number> {
+    const { silenceMs, onLost } = this.#options
+    const giveUp = (): void => {
+      session.close(new DqliteError('CONNECTION_LOST', `${session.address} does not answer on this connection`))
+      onLost(session.address)
+    }
+    const overdue = setTimeout(giveUp, this.#waitMs + overdueSilences * silenceMs)
+    try {
+      return await session.version(known, this.#waitMs, deadline)
+    } finally {
+      clearTimeout(overdue)
+    }
   }
 }
 

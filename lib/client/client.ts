@@ -158,7 +158,7 @@ export class Client extends Calls {
     const defaults = { timeoutMs, retryBusy: options.retryBusy ?? false }
     this.#leases = new Leases(this.#pool, defaults, options.readFrom === 'follower' ? reads : undefined)
     const onChange = (): void => this.#leases.onChange()
-    const onReplaced = (address: string): void => this.#pool.dropServer(address)
+    const onLost = (address: string): void => this.#pool.dropServer(address)
     this.#changes = new Changes({
       discovery,
       prepare,
@@ -167,7 +167,7 @@ export class Client extends Calls {
       waitersMax,
       timeoutMs,
       onChange,
-      onReplaced,
+      onLost,
     })
     this.executor = {
       database,

@@ -12,7 +12,7 @@
  */
 import { decodeNodeMetrics } from '../codec/node-metrics.js'
 import { DqliteError, messageOf } from '../errors.js'
-import type { Wire } from '../network/dial.js'
+import type { DialOptions, Wire } from '../network/dial.js'
 import { bootstrapIds } from '../options.js'
 import type { Role, ServerId } from '../raft/types.js'
 import { AbortReason, Deadline, Latch, backoffMs } from './deadline.js'
@@ -122,6 +122,8 @@ export class Discovery {
   #search: Search | undefined
   /** Asked since a leader was last found, and without an answer; the longest ago first. */
   readonly #unanswered = new Set<string>()
+  /** How often each of the caller's addresses was asked since then: it may be a name for several servers. */
+  readonly #rotations = new Map<string, number>()
   #searchMsMax: number | undefined
   readonly #closed = new AbortController()
 
@@ -273,10 +275,12 @@ export class Discovery {
     const link = neighbour?.address === address ? neighbour.connect() : undefined
     if (link !== undefined) return new Session(address, link, { messageBytesMax, isGreeted: true })
     const controller = new AbortController()
-    const dialled = dial(address, {
+    const options: DialOptions = {
       timeoutMs: Math.max(1, Math.ceil(deadline.remainingMs)),
       signal: controller.signal,
-    })
+      rotation: this.#rotations.get(address) ?? 0,
+    }
+    const dialled = dial(address, options)
     try {
       return new Session(address, await deadline.race(dialled), { messageBytesMax })
     } catch (error) {
@@ -388,7 +392,7 @@ export class Discovery {
       ask: async (address, probe, known) => {
         this.#unanswered.delete(address)
         if (this.#unanswered.size < membersMax) this.#unanswered.add(address)
-        const asked = await this.#ask(address, probe, known)
+        const asked = await this.#ask(address, probe, known).finally(() => this.#rotate(address))
         this.#unanswered.delete(address)
         if (asked.leader !== undefined || performance.now() < listsFromMs) return asked
         try {
@@ -406,9 +410,15 @@ export class Discovery {
       onFound: (leader) => {
         this.#leader = leader
         this.#unanswered.clear()
+        this.#rotations.clear()
         this.#search = undefined
       },
     })
+  }
+
+  #rotate(address: string): void {
+    if (this.#leader === undefined && this.#options.addresses.includes(address))
+      this.#rotations.set(address, (this.#rotations.get(address) ?? 0) + 1)
   }
 
   /** Or short searches would each end among the same silent ones, and never come to the rest. */

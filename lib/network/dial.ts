@@ -125,6 +125,11 @@ export function unsentBelowTls(socket: Wire): number | undefined {
 export interface DialOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal
+  /**
+   * So many of a name's addresses go to the end of its list. The system puts the nearest first each time, whatever the name server says:
+   * a member that joins by a name for all members would only ever reach itself.
+   */
+  readonly rotation?: number
 }
 
 export type Dial = (address: string, options: DialOptions) => Promise<net.Socket>
@@ -136,7 +141,7 @@ export type Dial = (address: string, options: DialOptions) => Promise<net.Socket
  */
 export async function dial(address: string, options: DialOptions, localAddress?: string): Promise<net.Socket> {
   const parsed = parseAddress(address)
-  const { timeoutMs, signal } = options
+  const { timeoutMs, signal, rotation = 0 } = options
   if (parsed.kind === 'tcp' && parsed.port === 0) throw badAddress(address, 'port 0 is for listening')
   if (signal?.aborted === true) throw aborted(address, signal)
   const connect = (host?: string): net.Socket =>
@@ -145,7 +150,7 @@ export async function dial(address: string, options: DialOptions, localAddress?:
           host: host ?? parsed.host,
           port: parsed.port,
           noDelay: true,
-          lookup,
+          lookup: rotation === 0 ? lookup : rotatedLookup(rotation),
           ...(localAddress && { localAddress }),
         })
       : net.connect({ path: parsed.path })
@@ -215,6 +220,15 @@ const lookup: net.LookupFunction = (host, options, done) => {
   }
   void answer.then((result) => done(...result))
 }
+
+const rotatedLookup =
+  (rotation: number): net.LookupFunction =>
+  (host, options, done) =>
+    lookup(host, options, (error, found, family) => {
+      if (!Array.isArray(found)) return done(error, found, family)
+      const first = rotation % found.length
+      done(error, [...found.slice(first), ...found.slice(0, first)])
+    })
 
 export const whenClosed = (socket: net.Socket): Promise<void> =>
   socket.closed ? Promise.resolve() : new Promise((resolve) => void socket.once('close', () => resolve()))

@@ -2,11 +2,13 @@
 import test, { type ExecutionContext } from 'ava'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
+import type { Socket } from 'node:net'
 import { Readable } from 'node:stream'
 import { setImmediate as turn } from 'node:timers/promises'
 import { queryChannel, type QueryTrace } from '../../lib/channels.js'
 import type { Client, ClientOptions } from '../../lib/client/client.js'
 import { asksForFeatures } from '../../lib/codec/client-protocol.js'
+import { dial } from '../../lib/network/dial.js'
 import type { MeasuredParts } from '../../lib/node/metrics.js'
 import { twoServers } from '../support/client-setup.js'
 import { rowsMessage } from '../support/fake-server.js'
@@ -201,6 +203,20 @@ test('a leader that it has found to be gone without a word is not sent the query
   next.leader = next.address
   t.is(await value(), 2)
   t.is(gone.asked('SELECT n FROM t'), 1)
+})
+
+test('a watch outlives connections that die without a word, to a leader that answers new ones', async (t) => {
+  const sockets: Socket[] = []
+  const { writer, db } = await start(t, 1, {
+    probeTimeoutMs: 500,
+    dial: async (address, options) => sockets[sockets.push(await dial(address, options)) - 1]!,
+  })
+  const next = watched(db)
+  t.is(await next(), 0)
+  // As behind a NAT that has forgotten them.
+  for (const socket of sockets) socket.write = () => true
+  await writer.exec('UPDATE t SET n = 1')
+  t.is(await next(), 1)
 })
 
 test('a query with WITH is watched though the word of a write stands in it', async (t) => {

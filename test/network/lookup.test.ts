@@ -4,7 +4,9 @@ import dns from 'node:dns'
 import { once } from 'node:events'
 import net from 'node:net'
 import { mock } from 'node:test'
+import { Client } from '../../lib/client/client.js'
 import { dial } from '../../lib/network/dial.js'
+import { fakeServer } from '../support/client-setup.js'
 
 /** An address with this name, and the look-ups that were begun: each ends when it is called. */
 async function named(t: ExecutionContext, name: string, hosts = ['127.0.0.1']) {
@@ -57,6 +59,22 @@ test.serial('of two addresses the slow one is tried again when the other refuses
   const socket = await dialled
   t.is(socket.remoteAddress, '127.0.0.1')
   socket.destroy()
+})
+
+test.serial('a client finds its leader by a name whose first address is always that of somebody else', async (t) => {
+  const leader = await fakeServer(t)
+  const port = Number(leader.address.split(':')[1])
+  const other = net.createServer((socket) => socket.destroy()).listen(port, '127.0.0.2')
+  await once(other, 'listening')
+  const found = ['127.0.0.2', '127.0.0.1'].map((address) => ({ address, family: 4 }))
+  const nearestFirst: net.LookupFunction = (_, __, done) => done(null, found)
+  const lookup = mock.method(dns, 'lookup', nearestFirst)
+  t.teardown(() => {
+    lookup.mock.restore()
+    other.close()
+  })
+  await using client = new Client({ addresses: [`all.example:${port}`] })
+  t.is((await client.leader()).address, leader.address)
 })
 
 test.serial('a name whose addresses all fail has the reason of each', async (t) => {
