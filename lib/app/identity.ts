@@ -39,10 +39,10 @@ export const founderId: ServerId = 3297041220608546238n
 /** Last 8 bytes of SHA-1(address ‖ nanoseconds), little-endian: what go-dqlite does (client-protocol §12.3). */
 export function generateId(
   address: string,
-  nowNs = BigInt(Date.now()) * 1_000_000n + (process.hrtime.bigint() % 1_000_000n),
+  nowNs = BigInt(Math.trunc(Date.now())) * 1_000_000n + (process.hrtime.bigint() % 1_000_000n),
 ): ServerId {
   const now = Buffer.alloc(8)
-  now.writeBigUInt64LE(nowNs)
+  now.writeBigUInt64LE(BigInt.asUintN(64, nowNs))
   const id = createHash('sha1').update(address).update(now).digest().readBigUInt64LE(12)
   return id === 0n ? 1n << 32n : id
 }

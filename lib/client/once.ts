@@ -24,7 +24,7 @@ import type { Transaction } from './transaction.js'
 const keepMs = 7 * 24 * 60 * 60 * 1000
 /**
  * A key that is stamped before 2020 is from a machine that had just started without a clock: when that was, nobody knows. It stays,
- * unless the clocks are still there.
+ * unless both clocks are still there.
  */
 const believableMs = Date.UTC(2020, 0)
 /** Old keys that one write deletes at most: what comes in at most also goes. */
@@ -43,7 +43,7 @@ const createKeys = [
   `CREATE INDEX IF NOT EXISTS ${keysTable}_at ON ${keysTable} (at)`,
 ]
 const leadersNowMs = "strftime('%s') * 1000"
-const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at >= (?1 >= ${believableMs}) * ${believableMs} AND at < min(?1, ${leadersNowMs}) - ${keepMs} ORDER BY at LIMIT ${expiredMax})`
+const expireKeys = `DELETE FROM ${keysTable} WHERE key IN (SELECT key FROM ${keysTable} WHERE at >= (max(?1, ${leadersNowMs}) >= ${believableMs}) * ${believableMs} AND at < min(?1, ${leadersNowMs}) - ${keepMs} ORDER BY at LIMIT ${expiredMax})`
 const insertKey = `INSERT INTO ${keysTable} (key, at, write, value) VALUES (?, max(?, ${leadersNowMs}), ?, ?)`
 const startWrite = `INSERT OR ABORT INTO ${keysTable} (key, at, write) VALUES (?, max(?, ${leadersNowMs}), ?)`
 /** What is no INSERT, UPDATE or DELETE repeats the changes of the last one, which would be that of the key. */

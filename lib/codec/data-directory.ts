@@ -117,12 +117,22 @@ export function idsAmong(names: readonly string[], kind: 'memberMark' | 'leftOut
 
 export const quarantinePrefix = 'quarantine-'
 
-/** A folder with all that a member had. Its name says whose it was: what is in it may be for root alone. */
-export const quarantineName = (nowMs: number, owner: ServerId | undefined): string =>
-  `${quarantinePrefix}${nowMs}${owner === undefined ? '' : `-of-${owner}`}`
+const timeOfQuarantine = (name: string): number => Number(/^quarantine-(\d{1,15})\b/.exec(name)?.[1] ?? 0)
+
+/**
+ * A folder with all that a member had. Its name says whose it was: what is in it may be for root alone. It comes behind those among
+ * `names`, also if the clock has gone back.
+ */
+export function quarantineName(nowMs: number, owner: ServerId | undefined, names: readonly string[]): string {
+  const timeMs = Math.max(nowMs, timeOfQuarantine(newestQuarantine(names) ?? '') + 1)
+  return `${quarantinePrefix}${timeMs}${owner === undefined ? '' : `-of-${owner}`}`
+}
 
 export const newestQuarantine = (names: readonly string[]): string | undefined =>
-  names.toSorted().findLast((name) => name.startsWith(quarantinePrefix))
+  names
+    .filter((name) => name.startsWith(quarantinePrefix))
+    .sort((one, other) => timeOfQuarantine(one) - timeOfQuarantine(other))
+    .at(-1)
 
 export const quarantinedAmong = (names: readonly string[]): ServerId[] =>
   names.flatMap((name) => /^quarantine-\d+-of-(\d+)$/.exec(name)?.[1] ?? []).map(BigInt)

@@ -146,7 +146,8 @@ const inQuarantineOrder = (names: readonly string[]): string[] =>
 
 async function quarantine(disk: Disk, dir: string, names: readonly string[]): Promise<string> {
   const folder =
-    (await unfinishedQuarantine(disk, dir, names)) ?? quarantineName(Date.now(), idsAmong(names, 'memberMark')[0])
+    (await unfinishedQuarantine(disk, dir, names)) ??
+    quarantineName(Date.now(), idsAmong(names, 'memberMark')[0], names)
   const aside = path.join(dir, folder)
   try {
     await disk.createDirectory(aside)

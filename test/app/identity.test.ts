@@ -120,6 +120,7 @@ test('the flag of a member that has yet to join is an empty file', async (t) => 
 test('ids are those that go-dqlite generates for an address and a moment', (t) => {
   t.is(generateId('1', 0n), 3297041220608546238n, 'the id of a founder is made in this way')
   t.not(generateId('10.0.0.1:9000', 1n), generateId('10.0.0.1:9000', 2n))
+  t.not(generateId('1', -1n), generateId('1', 2n ** 70n), 'a clock may say anything')
 })
 
 test('a directory that cannot be synced is a failure of the disk, as a file is', async (t) => {

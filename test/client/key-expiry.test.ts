@@ -54,11 +54,14 @@ for (const how of ['exec', 'transaction'])
   })
 
 test.serial('a key that was written in 1970 stays when the clocks are set, and goes if they are not', async (t) => {
-  const db = clientOf(t, await startNodes(t, 1))
+  let leadersNowMs = 0
+  const strftime = (_format: unknown): number => Math.floor(leadersNowMs / 1000)
+  const db = clientOf(t, await startNodes(t, 1, { functions: { strftime } }))
   const { now } = Date
   t.teardown(() => void (Date.now = now))
-  const write = async (nowMs: number): Promise<number> => {
+  const write = async (nowMs: number, atLeaderMs = nowMs): Promise<number> => {
     Date.now = () => nowMs
+    leadersNowMs = atLeaderMs
     await db.exec('INSERT INTO a VALUES (1)', [], { key: 'k' })
     return (await db.query('SELECT 1 FROM a')).length
   }
@@ -66,6 +69,7 @@ test.serial('a key that was written in 1970 stays when the clocks are set, and g
   await write(now() - hourMs)
   await db.exec('UPDATE dqlite_keys SET at = 60000')
   t.is(await write(now()), 1)
+  t.is(await write(3 * weekMs, now()), 1)
   t.is(await write(2 * weekMs), 2)
 })
 

@@ -12,6 +12,8 @@ import {
   encodeDatabaseHeader,
   encodeMetadata,
   encodeSnapshotMeta,
+  newestQuarantine,
+  quarantineName,
   openSegmentName,
   parseFileName,
   readBatchHeader,
@@ -184,4 +186,13 @@ test('snapshot content that ends early, goes on or has a strange header is malfo
   t.throws(() => run(Buffer.concat([whole, Buffer.alloc(1)])), { code: 'MALFORMED' })
   t.throws(() => run(Buffer.alloc(100)), { code: 'MALFORMED' })
   t.throws(() => run(Buffer.concat([encodeContentHeader(1), Buffer.alloc(5000, 65)])), { code: 'MALFORMED' })
+})
+
+test('the last quarantine is the newest, wherever the clock has gone', (t) => {
+  const names = ['metadata1', 'quarantine-of-somebody']
+  for (const nowMs of [900, 1000, 1_800_000_000_000, 120_000, -5]) {
+    const name = quarantineName(nowMs, 3n, names)
+    names.unshift(name)
+    t.is(newestQuarantine(names), name)
+  }
 })
