@@ -295,7 +295,7 @@ function judgeLeaderless(survey: Survey): Judgement {
     `There is no leader although a majority answers (${sayCount(survey)}, ${majority} are needed). ` +
       (named.length > 0
         ? `${named.join(', ')} is named as the leader and does not answer here: either it has just died, and the others elect another one within two ` +
-          `election timeouts, or they reach it and this machine does not, or it has no room for another client (connectionsMax). `
+          `election timeouts, or they reach it and this machine does not, or it has no room for another client (connectionsMax), or its certificate or clock is wrong. `
         : '') +
       whyNobodyWins(here, missing, majority),
     true,

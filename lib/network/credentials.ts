@@ -49,6 +49,8 @@ const pemBytesMax = 1024 * 1024
 /** A certificate is ending in the last tenth of its life, by when whoever renews it should have; a long one in its last 30 days. */
 const endingFraction = 0.1
 const endingMsMax = 30 * 86_400_000
+/** Certificates that were issued together end within this time of each other. */
+const nearlyOverMs = 86_400_000
 const watchPauseMs = 60_000
 
 const bad = (text: string): DqliteError => new DqliteError('BAD_OPTION', text)
@@ -63,6 +65,9 @@ interface Loaded {
   /** Once somebody has asked: among many authorities it is dear to find, and clients never do. */
   firstToEnd?: X509Certificate
 }
+
+/** `outOfTime`: it has expired, or is not valid yet. */
+export type Validity = 'good' | 'nearlyOver' | 'outOfTime'
 
 export class Credentials {
   readonly #options: TlsOptions
@@ -97,10 +102,14 @@ export class Credentials {
   /** For how long others will accept the certificate; less than 0: they do not any more. */
   get time(): { readonly leftMs: number; readonly isEnding: boolean } {
     this.#lookIfDue()
-    const { validFrom, validTo } = firstToEnd(this.#loaded)
-    const leftMs = Date.parse(validTo) - Date.now()
-    const lifeMs = Date.parse(validTo) - Date.parse(validFrom)
-    return { leftMs, isEnding: leftMs < Math.min(lifeMs * endingFraction, endingMsMax) }
+    return timeOf(this.#loaded)
+  }
+
+  /** By this machine's clock. While it is good no file is looked at: this is asked many times a second. */
+  get validity(): Validity {
+    if (validityOf(this.#loaded) === 'good') return 'good'
+    this.#lookIfDue()
+    return validityOf(this.#loaded)
   }
 
   /**
@@ -347,6 +356,19 @@ const isValidAt = (certificate: X509Certificate, atMs: number): boolean =>
 /** Ours, or that of an authority which it cannot do without: the one that expires first. */
 function firstToEnd(loaded: Loaded): X509Certificate {
   return (loaded.firstToEnd ??= lastOf(loaded, wayUp(loaded, Date.now()) ?? [loaded.chain[0]!]))
+}
+
+function timeOf(loaded: Loaded): Credentials['time'] {
+  const { validFrom, validTo } = firstToEnd(loaded)
+  const leftMs = Date.parse(validTo) - Date.now()
+  const lifeMs = Date.parse(validTo) - Date.parse(validFrom)
+  return { leftMs, isEnding: leftMs < Math.min(lifeMs * endingFraction, endingMsMax) }
+}
+
+function validityOf(loaded: Loaded): Validity {
+  const { leftMs, isEnding } = timeOf(loaded)
+  if (leftMs < 0 || whyOutOfTime(loaded.chain[0]!) !== undefined) return 'outOfTime'
+  return isEnding && leftMs < nearlyOverMs ? 'nearlyOver' : 'good'
 }
 
 /** A way ends with the first of its certificates. Another one may be taken then, if an authority was signed twice. */

@@ -226,6 +226,7 @@ export class Node {
         loopIdleMs: seams.loopIdleMs ?? loopIdleMs,
         losesClients: () => clientBreaks.areFrequent,
         lacksDescriptors: () => disk.lacksDescriptors?.() === true,
+        credentials,
         ...(seams.createRaft !== undefined && { createRaft: seams.createRaft }),
         onFailure: (error) => {
           const { divergedAt } = stateMachine

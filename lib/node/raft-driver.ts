@@ -11,6 +11,7 @@ import type { Position } from '../codec/client-protocol.js'
 import type { Database } from '../engine/database.js'
 import { DqliteError, shuttingDown } from '../errors.js'
 import type { NodeLimits, ReadConsistency, SnapshotStrategy } from '../options.js'
+import type { Credentials } from '../network/credentials.js'
 import type { Transport } from '../network/transport.js'
 import { Raft, type RaftOptions, type RestoredState } from '../raft/raft.js'
 import type {
@@ -78,6 +79,8 @@ export interface RaftDriverOptions {
   readonly losesClients: () => boolean
   /** This process could not open a file now. */
   readonly lacksDescriptors: () => boolean
+  /** Undefined: it has no TLS. */
+  readonly credentials?: Pick<Credentials, 'validity'> | undefined
   /** Default: the core itself. A simulation watches what it is told and what it asks for. */
   readonly createRaft?: (options: RaftOptions, restored: RestoredState) => Raft
   /** The node cannot go on (its disk or its databases failed): it no longer acknowledges, votes or leads. */
@@ -135,6 +138,8 @@ export class RaftDriver implements Replicator {
   readonly #succession: Succession
   readonly #watchdog: Watchdog
   readonly #loopHolds: LoopHolds
+  /** Why it should be nobody's heir. Its leader hears "busy" for either. */
+  readonly #unfitBy = new Set<'loop' | 'certificate'>()
 
   /** As told last. */
   #readsPermittedUntil = -Infinity
@@ -172,7 +177,7 @@ export class RaftDriver implements Replicator {
       onDue: (ticks, nowMs, late) => this.#tick(ticks, nowMs, late),
     })
     this.#watchdog = new Watchdog({ ...options, raft: this.#raft, disk: this.#disk })
-    this.#loopHolds = new LoopHolds({ ...options, onBusy: (isBusy) => this.#raft.step({ type: 'load', isBusy }) })
+    this.#loopHolds = new LoopHolds({ ...options, onBusy: (isBusy) => this.#sayUnfit('loop', isBusy) })
     this.#succession = new Succession({
       replicator: this,
       raft: this.#raft,
@@ -610,9 +615,17 @@ export class RaftDriver implements Replicator {
     this.#pipeline.lookAtOldest()
     this.#noticeRole()
     this.#loopHolds.onTick(now, late.ms, this.#leading !== undefined)
+    this.#sayUnfit('certificate', (this.#options.credentials?.validity ?? 'good') !== 'good')
     this.#watchDisk(now)
     this.#succession.ifUnfit(now, this.#isInOffice)
     if (this.#flushDue === undefined) this.#flush()
+  }
+
+  #sayUnfit(by: 'loop' | 'certificate', isSo: boolean): void {
+    if (this.#unfitBy.has(by) === isSo) return
+    if (isSo) this.#unfitBy.add(by)
+    else this.#unfitBy.delete(by)
+    this.#raft.step({ type: 'load', isBusy: this.#unfitBy.size > 0 })
   }
 
   /** Notices a change of role at once (nobody may act on an old one) and asks for a Ready at the end of the turn. */
@@ -868,8 +881,9 @@ const otherCluster = (dir: string): DqliteError =>
   new DqliteError(
     'OTHER_CLUSTER',
     'this member is a cluster of its own, and another cluster takes it for one of its members. It takes no part any more; ' +
-      `${dir} keeps what was written here. If this one had lost its directory, and founded a new cluster instead of joining, it ` +
+      `${dir} keeps what was written here. If it has only got the IP address that one of those had, give it another, and start it again. ` +
+      'If this one had lost its directory, and founded a new cluster instead of joining, it ' +
       'needs an empty directory, a new id, and to join (`cluster`). If it was recovered, stop the old members and start it again: ' +
-      'they need empty directories. If neither, the other leader may have lost the end of its log, or run on an older copy: stop that one, ' +
+      'they need empty directories. Otherwise the other leader may have lost the end of its log, or run on an older copy: stop that one, ' +
       'keep this directory, and start this member again',
   )

@@ -67,6 +67,8 @@ export class Succession {
   #nextOfferMs = -Infinity
   /** It grows: the clients that have used the descriptors up may follow. */
   readonly #descriptorPause: GrowingPause
+  /** And this one: a member that is elected again has the same certificate. */
+  readonly #certificatePause: GrowingPause
   /** So does this one: everybody's links may be as bad. */
   readonly #linkPause: GrowingPause
   /** And this: the work may be that of whoever leads. */
@@ -83,6 +85,7 @@ export class Succession {
   constructor(options: SuccessionOptions) {
     this.#options = options
     this.#descriptorPause = pauseBetweenHandovers(options.electionTimeoutMs)
+    this.#certificatePause = pauseBetweenHandovers(options.electionTimeoutMs)
     this.#linkPause = pauseBetweenHandovers(options.electionTimeoutMs)
     this.#drainPause = pauseBetweenHandovers(options.electionTimeoutMs)
     this.#loopPause = pauseBetweenHandovers(options.electionTimeoutMs)
@@ -267,6 +270,7 @@ export class Succession {
     const losesEntries = watchdog.lastsWithoutCommit('losesEntries', nowMs, this.#losesEntries)
     const lacksDisks = watchdog.lastsWithoutCommit('lacksDisks', nowMs, isInOffice && this.#lacksDisks)
     const locksClientsOut = watchdog.locksClientsOut(nowMs, isInOffice)
+    const isUncertified = watchdog.leadsUncertified(nowMs, isInOffice)
     const staysFar = watchdog.staysFar(nowMs, raft.isFar)
     if (!isInOffice) return
     const starving = disk.isStalled ? this.#starving[0] : undefined
@@ -282,6 +286,17 @@ export class Succession {
     else if (staysFar) this.#onFar(nowMs)
     else if (this.#linksKeepBreaking) this.#onBreaking(nowMs)
     else if (loopHolds.areConstant) this.#onBusy()
+    else if (isUncertified) this.#onUncertified()
+  }
+
+  /**
+   * Only to a majority with good certificates: else the clients that are connected would lose the one member that they can talk to.
+   * Those of C dqlite do not say.
+   */
+  #onUncertified(): void {
+    const doubtful = this.#voters.filter(({ isBusy, mayBeC }) => isBusy || mayBeC).map(({ id }) => id)
+    if (this.#wellVotersWith(1).filter((id) => !doubtful.includes(id)).length >= this.#majority)
+      this.#makeWay(this.#certificatePause, 'the certificate of this one is not valid now', doubtful)
   }
 
   /** Not to one that is busy itself: between two such a handover takes longer than clients wait, and gains nothing. */

@@ -2,6 +2,7 @@
  * What keeps a member from serving while its heartbeats still flow, so that no election ends it (decision 37). Knows when something
  * has stood still for too long. Does not know why, nor who should lead instead: succession.ts.
  */
+import type { Credentials } from '../network/credentials.js'
 import type { NodeLimits } from '../options.js'
 import type { Raft } from '../raft/raft.js'
 import { Seldom } from '../seldom.js'
@@ -23,6 +24,7 @@ export interface WatchdogOptions {
   readonly limits: Pick<NodeLimits, 'heartbeatMs' | 'electionTimeoutMs' | 'slowDiskMs'>
   readonly disk: Pick<DiskHealth, 'longestWaitMs'>
   readonly lacksDescriptors: () => boolean
+  readonly credentials?: Pick<Credentials, 'validity'> | undefined
   readonly onWarning: (text: string) => void
 }
 
@@ -30,7 +32,12 @@ export class Watchdog {
   /** With whatever needs the disk. */
   readonly #patienceMs: number
   readonly #options: WatchdogOptions
-  readonly #warnings = { stuck: new Seldom(), descriptors: new Seldom(), votes: new Seldom() }
+  readonly #warnings = {
+    stuck: new Seldom(),
+    descriptors: new Seldom(),
+    votes: new Seldom(),
+    certificate: new Seldom(),
+  }
   /** Oldest first. */
   readonly #refusals = new Set<Promise<unknown>>()
   readonly #refusing: Standstill
@@ -38,6 +45,7 @@ export class Watchdog {
   readonly #plights: Readonly<Record<Plight, Standstill>>
   readonly #distance: Standstill
   readonly #shortage: Standstill
+  readonly #lapse: Standstill
   #descriptorsDueMs = 0
   #looksWithoutDescriptor = 0
 
@@ -54,6 +62,7 @@ export class Watchdog {
     }
     this.#distance = new Standstill(heartbeatMs)
     this.#shortage = new Standstill(heartbeatMs)
+    this.#lapse = new Standstill(heartbeatMs)
   }
 
   /** See `Replicator.refusesUntil`. */
@@ -99,6 +108,19 @@ export class Watchdog {
         'do not stop this member: it leads, and too few could vote for the next leader, as voters have lost entries. ' +
           'Start those that are away, or add voters; dqlite doctor -s ADDRESS says more',
       )
+  }
+
+  /** At every tick. Its links to the others go on, and nobody new gets in. Not at once: they may be about to say the same of theirs. */
+  leadsUncertified(nowMs: number, leads: boolean): boolean {
+    const { credentials, onWarning } = this.#options
+    const isSo = leads && credentials?.validity === 'outOfTime'
+    if (this.#lapse.look(nowMs, isSo || undefined) <= this.#patienceMs) return false
+    if (this.#warnings.certificate.isDue(nowMs))
+      onWarning(
+        `this member leads, and its certificate is not valid at ${new Date().toISOString()}: no new connection is accepted. ` +
+          "Renew it, or set this machine's clock",
+      )
+    return true
   }
 
   /** At every tick. Nothing else would tell: libuv closes the connections that it has no descriptor for. */

@@ -174,7 +174,7 @@ export type RaftEvent =
   | { readonly type: 'persistFailed'; readonly first: Index }
   /** What our disk is like now. It says nothing about what it holds: that is `persisted`. */
   | { readonly type: 'disk'; readonly isFull: boolean; readonly isSlow: boolean; readonly isStalled: boolean }
-  /** Whether the host is busy with other work most of the time. Only told to the leader. */
+  /** Whether the host is busy with other work most of the time, or would serve badly for another reason. Only told to the leader. */
   | { readonly type: 'load'; readonly isBusy: boolean }
   /** A leader becomes a follower without a successor, as when it hears no majority, and leaves the next election to the others. */
   | { readonly type: 'stepDown' }
