@@ -10,7 +10,7 @@ import { pipeline } from 'node:stream/promises'
 import type { Knex } from 'knex'
 import type { Client } from '../client/client.js'
 import { aboutForeignKeys } from '../client/sql-text.js'
-import { DqliteError } from '../errors.js'
+import { DqliteError, errorKinds } from '../errors.js'
 import { checkDatabase, Connection, ownCopy } from './adapter-connection.js'
 import { refuseLossOfRows } from './rebuild.js'
 
@@ -88,6 +88,12 @@ function onlyIfMissing(sql: string, config: Knex.MigratorConfig | undefined): st
   const insert = `insert into ${lock} (\`is_locked\`)`
   return sql === `${insert} values (?)` ? `${insert} select ? where not exists (select 1 from ${lock})` : sql
 }
+
+/** Objection tells violated constraints by the message of an error that has this, as those of `sqlite3` do. */
+const withErrno = (error: unknown): unknown =>
+  error instanceof DqliteError && error.code.startsWith('SQLITE_CONSTRAINT')
+    ? Object.assign(error, { errno: errorKinds.SQLITE_CONSTRAINT.wire })
+    : error
 
 type Callback = (transactor: Knex.Transaction) => unknown
 
@@ -247,7 +253,7 @@ export function dqlite(database: Client): typeof Knex.Client {
         .catch(async (error: unknown) => {
           // Knex says no ROLLBACK after a COMMIT that failed, and gives the connection to others.
           if (query.sql === 'COMMIT;') await connection.rollback()
-          throw ownCopy(error) // Knex writes the query and its values into the message
+          throw withErrno(ownCopy(error)) // Knex writes the query and its values into the message
         })
       const copied = copiesForRebuild.exec(query.sql)
       if (copied !== null && connection.enforcesForeignKeys)

@@ -177,6 +177,7 @@ test('Knex: errors have their code, and transactions are undone by them', async 
   await createTables(db)
   await db('person').insert({ name: 'Ada' })
   t.is(await codeOf(db('person').insert({ name: 'Ada' })), 'SQLITE_CONSTRAINT_UNIQUE')
+  t.like(await t.throwsAsync(async () => db('person').insert({ name: 'Ada' })), { errno: 19 })
   t.is(await codeOf(db.raw('select * from nothing')), 'SQLITE_ERROR')
   const twice = db.transaction(async (trx) => {
     await trx('person').insert({ name: 'Grace' })
