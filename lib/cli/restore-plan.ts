@@ -44,12 +44,16 @@ export interface RestorePlan {
   readonly pragmas: readonly { readonly name: string; readonly value: number }[]
   /** Not copied: only a VACUUM sets it, which members of C dqlite 1.11 do not survive. */
   readonly autoVacuum: number
+  /** Not copied either: names that SQLite keeps for itself, and somebody has written into the schema. */
+  readonly reserved: readonly string[]
   readonly rows: number
 }
 
 /** Of a result, in SQLite. */
 const columnsMax = 2000
 const sequencesQuery = `SELECT 1 FROM ${schemaRows} WHERE name = 'sqlite_sequence'`
+const reservedQuery = `SELECT name FROM ${schemaRows} WHERE sql IS NOT NULL AND name LIKE 'sqlite\\_%' ESCAPE '\\'
+  AND name NOT IN ('sqlite_sequence', 'sqlite_stat1', 'sqlite_stat2', 'sqlite_stat3', 'sqlite_stat4')`
 /** Only a table that counts makes it, and it outlives that. */
 function makeSequences({ names }: RestorePlan): string {
   let unused = 'dqlite_counts'
@@ -136,6 +140,7 @@ export async function planOf(source: SqliteFile, file: string): Promise<RestoreP
     sequences: hasSequences ? await listOf(source, 'SELECT name, seq FROM sqlite_sequence') : [],
     pragmas,
     autoVacuum: Number(autoVacuum),
+    reserved: (await listOf(source, reservedQuery)).map(([name]) => String(name)),
     rows: tables.reduce((sum, { rows }) => sum + rows, 0),
   }
 }

@@ -46,7 +46,9 @@ export async function restore(file: string, database: string, flags: RestoreFlag
   const forgetSignals = abortOnSignals(stop, 'nothing was restored')
   const { plan, sha256 } = await restoreFile(file, database, flags, stop.signal).finally(forgetSignals)
   process.exitCode = undefined // a signal may have come when all was there
-  const { tables, rows, autoVacuum } = plan
+  const { tables, rows, autoVacuum, reserved } = plan
+  if (reserved.length > 0)
+    tell(`warning: not restored, as names that begin with sqlite_ are SQLite's own: ${reserved.join(', ')}`)
   if (autoVacuum !== 0)
     tell(
       `warning: auto_vacuum of ${file} is not restored; unless you have set it, or a member is C dqlite before 1.18.2, do so in the shell: "PRAGMA auto_vacuum = ${autoVacuum}; VACUUM". Above transactionBytesMax that works only before a restore`,

@@ -564,6 +564,16 @@ test('a restore says that auto_vacuum is left behind, and how it is set', async 
   t.is((await shell('copy', `${remedy}; PRAGMA auto_vacuum`)).stdout.slice(-14), 'auto_vacuum\n2\n')
 })
 
+test('a restore names what it leaves out for a name that SQLite keeps for itself, and nothing that is its own', async (t) => {
+  const { dir, address } = await start(t)
+  await using source = await connect({ addresses: [address], database: 'source' })
+  await source.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE); ANALYZE;
+    PRAGMA writable_schema = ON; CREATE TABLE SQLite_mine (a)`)
+  const { status, stderr } = await dqlite('restore', '-s', address, await fileOf(source, dir), 'copy')
+  t.is(status, 0)
+  t.regex(stderr, /warning: not restored, .*: SQLite_mine\n$/)
+})
+
 type Fate = 'arrives' | 'is kept' | 'is lost' | 'has no answer' | 'has half an answer'
 
 /** Two of the four rows of `largeFile`, and a bit. */
