@@ -8,6 +8,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import os from 'node:os'
 import path from 'node:path'
 import { Writable } from 'node:stream'
+import { mock } from 'node:test'
 import { pino } from 'pino'
 import { runInNewContext } from 'node:vm'
 import { drizzle } from '../lib/adapters/drizzle.js'
@@ -212,6 +213,13 @@ test('what cannot log is refused by name', async (t) => {
     code: 'BAD_OPTION',
     message: "option logger has no method debug, warn, error; it must be like pino's",
   })
+})
+
+test.serial('a line of a trace has no control characters, in its text or in its fields', (t) => {
+  const write = mock.method(process.stderr, 'write', () => true)
+  new Log({ database: 'a\u009b2J\u001b' }, undefined, '1').write('warn', {}, 'b\u009b2J')
+  write.mock.restore()
+  t.regex(String(write.mock.calls[0]!.arguments[0]), /^[ -~]+2J[ -~]+2J[ -~]+\n$/)
 })
 
 /** Its lines on standard error, from start to stop. */

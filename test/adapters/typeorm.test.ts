@@ -14,6 +14,7 @@ import {
 } from 'typeorm'
 import { DqliteDataSource, type DqliteDataSourceOptions } from '../../lib/adapters/typeorm.js'
 import type { Client } from '../../lib/client/client.js'
+import { isKept } from '../support/garbage.js'
 import { tellingWhy } from '../support/properties.js'
 import { expect, lossyNetwork, withCluster, type Expectation } from './setup.js'
 
@@ -216,6 +217,22 @@ test('TypeORM: entities get their ids though a library has replaced createQueryB
   t.deepEqual([...(await source.query<object[]>('SELECT ownerId FROM pet'))], [{ ownerId: 1 }])
   const { identifiers } = await source.createQueryBuilder().insert().into(person).values({ name: 'new' }).execute()
   t.deepEqual(identifiers, [{ id: 2 }])
+})
+
+test('TypeORM: a job that begins its next run within its transaction does not keep all its runners', async (t) => {
+  const source = await sourceOn(await open('chain'))
+  let first: WeakRef<object> | undefined
+  const { promise: keepsFirst, resolve, reject } = Promise.withResolvers<boolean>()
+  const run = (runsLeft: number): void => {
+    const ended: Promise<void> = source.transaction(({ queryRunner }) => {
+      first ??= new WeakRef(queryRunner!)
+      // Nothing of this run is left to the next but its async context.
+      ended.then(() => (runsLeft === 0 ? resolve(isKept(first!)) : run(runsLeft - 1)), reject)
+      return Promise.resolve()
+    })
+  }
+  run(3)
+  t.false(await keepsFirst)
 })
 
 test('TypeORM: transactions at once lose no update, and a query beside one sees nothing of it', async (t) => {
