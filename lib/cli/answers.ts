@@ -40,6 +40,8 @@ export interface Answer {
   readonly address: string
   /** Why it did not answer. */
   readonly problem?: string
+  /** Somebody is there, and refuses us, or we him: as a rule for TLS. */
+  readonly isRefused?: boolean
   /** Whom it takes for the leader; members without a vote name nobody. */
   readonly leader?: { readonly id: ServerId; readonly address: string }
   /** The members, as it knows them. */
@@ -89,6 +91,8 @@ export interface Survey {
   readonly here: readonly Voter[]
   readonly missing: readonly Server[]
   readonly majority: number
+  /** Of the missing: see `isRefused`. */
+  readonly refused: readonly Server[]
 }
 
 export function sortAnswers(answers: readonly Answer[]): Survey {
@@ -104,7 +108,8 @@ export function sortAnswers(answers: readonly Answer[]): Survey {
   })
   const missing = voters.filter((server) => answering(server) === undefined)
   const majority = majorityOf(voters.length)
-  return { speaking, members, leaders, view, answering, voters, here, missing, majority }
+  const refused = missing.filter(({ address }) => answers.some((one) => one.address === address && one.isRefused))
+  return { speaking, members, leaders, view, answering, voters, here, missing, majority, refused }
 }
 
 /** The leader's; or that of the newest log, as those who were made spares or removed keep an old one; or, beside C dqlite, the one that most have. */

@@ -274,9 +274,15 @@ function sayCrowded({ view, voters, majority, answering }: Survey, leader: Answe
 }
 
 function judgeLeaderless(survey: Survey): Judgement {
-  const { speaking, here, missing, majority } = survey
+  const { speaking, here, missing, majority, refused } = survey
   const failed = withDisk(here, 'failed')
   const named = [...new Set(speaking.flatMap(({ leader }) => (leader === undefined ? [] : [leader.address])))]
+  if (here.length - failed.length < majority && refused.length > 0)
+    return judged(
+      'noMajority',
+      `Whether there is a leader cannot be told: ${sayCount(survey)}, ${majority} are needed, and somebody runs at ${names(refused)}, with whom ` +
+        `this command cannot talk. Ask again with the options --tls-… that they have, or mend their certificates. ${noRecovery}`,
+    )
   if (here.length - failed.length < majority)
     return judged(
       'noMajority',

@@ -33,14 +33,15 @@ export function whyNotOneCluster({ speaking, members, leaders, view }: Survey): 
     return (
       `${strangers.map(({ address }) => address).join(', ')} and ${members.find((one) => !strangers.includes(one))?.address ?? '-'} have no ` +
       `member in common: they are different clusters. Ask about one of them at a time; a node that founded a cluster of its own by ` +
-      `mistake is stopped, and joins again with an empty directory.`
+      `mistake is stopped, and joins again with an empty directory: keep the old one, if anything was written there.`
     )
   const orphans = orphansOf(leaders, members)
   if (orphans.length > 0)
     return (
       `${leaders[0]!.address} leads without ${orphans.map(({ address }) => address).join(', ')}, which ${orphans.length === 1 ? 'has a newer log and knows' : 'have newer logs and know'} it as a member: ` +
       `these are two clusters. Either ${leaders[0]!.address} had lost its directory and founded a new one instead of joining: then stop it, and start it with an ` +
-      `empty directory and a new id, so that it joins the others. Or it was recovered: then stop the others, which need empty directories to join it.`
+      `empty directory and a new id, so that it joins the others. Or it was recovered. If that was a rehearsal on a copy, ask about each ` +
+      `cluster by itself. If it is to replace the others: stop them, and keep their directories, which have what it lacks; they join it with empty ones.`
     )
   // Ids do not tell them apart: founders have the same one. But any two majorities of one cluster share a voter.
   const followed = leaders.filter((leader) => hasMajority(leader, speaking))

@@ -4,7 +4,7 @@
  * answers mean is judgement.ts's. Prints nothing.
  */
 import { Deadline } from '../client/deadline.js'
-import { addressesToAsk, Discovery, membersAt } from '../client/discovery.js'
+import { addressesToAsk, Discovery, isRefusal, membersAt } from '../client/discovery.js'
 import type { Session } from '../client/session.js'
 import { metricsFormat, waysFormat } from '../codec/client-protocol.js'
 import { decodeNodeMetrics, type NodeMetrics } from '../codec/node-metrics.js'
@@ -150,7 +150,12 @@ function ask(discovery: Discovery, address: string, timeoutMs: number, format = 
       servers,
       ...(leader.address !== '' && { leader: { id: leader.id, address: leader.address } }),
     }
-  }).catch((error: unknown) => ({ address, servers: [], problem: messageOf(error) }))
+  }).catch((error: unknown) => ({
+    address,
+    servers: [],
+    problem: messageOf(error),
+    ...(isRefusal(error) && (error as DqliteError).code !== 'BAD_OPTION' && { isRefused: true }),
+  }))
 }
 
 /** `timeoutMs` to connect, and as much again for `use`. */

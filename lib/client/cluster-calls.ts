@@ -114,7 +114,7 @@ export class ClusterCalls {
       throw new DqliteError(
         'BAD_PARAMETER',
         `the node at ${address} belongs to another cluster, is one of its own, or was removed long ago: of its members (${listOf(theirs)}) none is one here. ` +
-          'To join, it needs an empty directory, and another id than 1, which founds a cluster',
+          'Check the address. If it is to join, it needs an empty directory (keep the old one: it may be the only copy of its data), and another id than 1, which founds a cluster',
       )
     if (figures !== undefined && figures.id !== String(id))
       throw new DqliteError('BAD_PARAMETER', `the node at ${address} has the id ${figures.id}, not ${id}`)

@@ -641,7 +641,8 @@ class Search {
   }
 }
 
-const isRefusal = (error: unknown): boolean =>
+/** It would be the same the next time. */
+export const isRefusal = (error: unknown): boolean =>
   error instanceof DqliteError && error.outcome === 'none' && !error.retryable
 
 /** The first of them that turns out to be so; undefined once none is. */

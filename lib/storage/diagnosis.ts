@@ -384,14 +384,15 @@ function sayFreeRemedy({ message }: DqliteError): string {
 }
 
 /** Of the command in a refusal, which is about the first damage only. */
-function sayCost({ segments }: Examination, { message }: DqliteError): string {
+function sayCost({ segments, metadata }: Examination, { message }: DqliteError): string {
   // A recovery is proposed where nothing but term, vote or members are in doubt.
   if (!['dqlite recover ', costsNothing].some((words) => message.includes(words)))
     return 'Restore a backup; to go on without a file costs entries.'
   const other = segments.map(explainSegment).find(({ file, isBad }) => isBad && !message.startsWith(`${file} `))
-  return other === undefined
-    ? 'That command costs nothing here.'
-    : `${other.file} is damaged too, which may cost entries.`
+  if (other !== undefined) return `${other.file} is damaged too, which may cost entries.`
+  return metadata.length === 0
+    ? `That command keeps what is here, and gives up what was lost with both files: first look for the rest, in a copy that still runs or in ${quarantinePrefix}….`
+    : 'That command costs nothing here.'
 }
 
 /** As a start does, which lets one that has never voted take the address of a member that was removed. */

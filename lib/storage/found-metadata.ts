@@ -119,8 +119,8 @@ function metadataAdvice(dir: string, log: Log): string {
   const configuration = newestConfiguration(log)
   if (configuration === undefined) return `There is no entry either: ${rejoin}`
   return (
-    `If other members of the cluster hold its data, ${rejoin}. If this directory was copied from ` +
-    `another member, copy metadata1 and metadata2 too. If it is all that is left of the cluster: ` +
+    `If other members of the cluster hold its data, ${rejoin}. If this directory is a copy, complete it: ` +
+    `the end of its log may be missing, too. If it is all that is left of the cluster: ` +
     recoverCommand(dir, configuration)
   )
 }

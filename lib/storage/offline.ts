@@ -13,6 +13,7 @@ import {
   lastCopyHint,
   lockFileName,
   newestQuarantine,
+  quarantinePrefix,
   segmentHeaderBytes,
   writeBatchPreamble,
   writeEntryHeader,
@@ -137,6 +138,8 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
       'BAD_OPTION',
       `dqlite doctor has emptied ${dir}: what its member had is in ${path.join(dir, quarantine)}, so give that`,
     )
+  if (findings.metadata.term === 0 && findings.next === 1 && forgotten === undefined)
+    options.onWarning?.(`nobody has ever given ${dir} an entry. If its member had some, is its disk mounted?`)
   if (forgotten !== undefined)
     options.onWarning?.(`${sayLoss(dir, forgotten)}: recover a member that has them, if there is one. ${lastCopyHint}`)
   if (findings.divergedAt !== undefined)
@@ -285,8 +288,17 @@ function* objectionsTo(
   if (findings.forgotten !== undefined) losses.unshift(sayLoss(dir, findings.forgotten))
   if (losses.length > 0)
     yield `${losses.join('; ')}; the last one here is ${last.index} of term ${last.term}. ${lastCopyHint}`
-  const uncompared = isCompared ? undefined : whoIsNotCompared(dir, findings, others, onWarning)
+  if (findings.metadata.version === 0 && findings.quarantined.length > 0)
+    yield `${dir} lacks term and vote, and ${quarantinePrefix}… may have them, with the end of this log: put its files back first`
+  const uncompared = isCompared ? whoIsNotMounted(findings, others) : whoIsNotCompared(dir, findings, others, onWarning)
   if (uncompared !== undefined) yield uncompared
+}
+
+/** Also where these are said to be all survivors: a member with a role has had entries. */
+function whoIsNotMounted(findings: Findings, others: readonly Survivor[]): string | undefined {
+  const servers = newestConfiguration(findings)?.servers ?? []
+  const members = others.filter(({ log }) => servers.some(({ id }) => id === log?.marked[0]))
+  return members.map((member) => whyNoMember(member, servers)).find((why) => why !== undefined)
 }
 
 /** Or why the two cannot be compared. */

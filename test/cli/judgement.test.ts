@@ -138,6 +138,12 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     /1 of 3 voters answer, 2 are needed\. Missing: 2 \(h2:1\), 3 \(h3:1\)/,
   ],
   [
+    'a majority that refuses the doctor',
+    answers(three, [undefined, '-', '-']).map((one) => ({ ...one, isRefused: one.problem !== undefined })),
+    'noMajority',
+    /cannot be told: .* somebody runs at 2 \(h2:1\), 3 \(h3:1\), .*--tls-.* Do not recover/,
+  ],
+  [
     'a founder without its directory: the ids of the clusters say more than the logs',
     withFigures([...answers(serversOf('voter'), [1]), nobody[1]!], [{ cluster: 'b', lastTerm: 1 }, { cluster: 'a' }]),
     'notOneCluster',

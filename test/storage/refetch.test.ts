@@ -652,17 +652,28 @@ test('who is counted without a mark is named, if it takes that one to have all m
 })
 
 test('a directory without entries does not count, as a start leaves it where the disk is not mounted, unless it is of a spare', async (t) => {
-  const beside = async (role: 'standby' | 'spare', mark: string) => {
+  const beside = async (role: 'standby' | 'spare', mark: string, isCompared = false) => {
     const { disk } = await written({ configuration: configurationOf('voter', role) })
     const mountPoint = new FaultyDisk({ seed: 1 })
     await (await open(mountPoint)).close()
     if (mark !== '') mountPoint.poke(file(mark), Buffer.alloc(0))
-    const others = [await readSurvivor(dir, { disk: mountPoint })]
-    return recover(dir, threeVoters.servers, { disk, others, isCompared: false })
+    const warnings: string[] = []
+    const others = [await readSurvivor(dir, { disk: mountPoint, onWarning: (text) => warnings.push(text) })]
+    t.regex(warnings.join(), /is its disk mounted/)
+    return recover(dir, threeVoters.servers, { disk, others, isCompared })
   }
   for (const mark of ['dqlite-member-2', ''])
     await t.throwsAsync(beside('standby', mark), { message: /0 of 1 other members.*has no entries.*mounted.*"0 0"/ })
-  await beside('spare', 'dqlite-member-2')
+  await t.throwsAsync(beside('standby', 'dqlite-member-2', true), { message: /has no entries.*mounted/ })
+  for (const isCompared of [false, true]) await beside('spare', 'dqlite-member-2', isCompared)
+})
+
+test('what may be half a copy is not said to be recovered at no cost, nor is it beside a quarantine', async (t) => {
+  const { disk } = await written({ configuration: configurationOf('voter') })
+  for (const name of ['metadata1', 'metadata2']) disk.poke(file(name), undefined)
+  await diagnosed(t, disk, 'onlyCopy', /is a copy, complete it.*gives up what was lost with both files/)
+  await disk.createDirectory(file('quarantine-1-of-1'))
+  await t.throwsAsync(recover(dir, threeVoters.servers, { disk }), { message: /put its files back first/ })
 })
 
 test('a member without term and vote is compared by its log', async (t) => {
