@@ -4,7 +4,7 @@
  */
 import type { CallOptions } from '../client/call-options.js'
 import type { Client } from '../client/client.js'
-import { areOtherClusters } from '../client/discovery.js'
+import { areOtherClusters, isRefusal } from '../client/discovery.js'
 import { DqliteError, ifAnswered } from '../errors.js'
 import type { Node } from '../node/node.js'
 import type { Server, ServerId } from '../raft/types.js'
@@ -47,10 +47,15 @@ export class Inquiry {
   states(members: readonly Server[], timeoutMs?: number): Promise<MemberState[]> {
     return Promise.all(
       members.map(async ({ id, address, role }) => {
-        const ask = (ms?: number) => this.#options.client.describe({ address, ...this.#probe(ms) })
+        let isRefused = false
+        const ask = (ms?: number) =>
+          this.#options.client.describe({ address, ...this.#probe(ms) }).catch((error: unknown) => {
+            isRefused = isRefusal(error) && error.code === 'NO_CONNECTION'
+            throw error
+          })
         // The loop will look again; who leaves will not.
         const metadata = await (timeoutMs === undefined ? ifAnswered(ask()) : askTwice(timeoutMs, ask))
-        return { id, role, metadata }
+        return { id, role, metadata, isRefused }
       }),
     )
   }

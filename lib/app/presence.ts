@@ -76,7 +76,7 @@ export class Presence {
   }
 
   /**
-   * A member that is away for a moment, because it restarts, keeps its role. So does one that the node hears, unless it has stalled: what it catches up
+   * A member that is away for a moment, because it restarts, keeps its role. So does one that the node hears, unless it has stalled or is refused: what it catches up
    * with may fill its link, so that no new connection is in time.
    */
   lenient(states: readonly MemberState[]): MemberState[] {
@@ -97,7 +97,7 @@ export class Presence {
       if (hasStalled(self) && hasStalled(state.id)) this.#silentSinceMs.delete(state.id)
       const sinceMs = this.#silentSinceMs.get(state.id) ?? nowMs
       this.#silentSinceMs.set(state.id, sinceMs)
-      const isOfUse = hears(state.id) && !hasStalled(state.id)
+      const isOfUse = hears(state.id) && !hasStalled(state.id) && state.isRefused !== true
       if (nowMs - sinceMs >= offlineAfterMs && !isOfUse) return state
       return { ...state, isAwaited: true, metadata: this.#metadata.get(state.id) ?? { failureDomain: 0n, weight: 0n } }
     })

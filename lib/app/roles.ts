@@ -27,6 +27,8 @@ export interface MemberState {
   readonly staysFull?: boolean
   /** It does not answer, and is still waited for: `metadata` is what it said last, or a guess. */
   readonly isAwaited?: boolean
+  /** It does not answer, as TLS with it fails for a certificate: once the connections that it has are lost, it is gone. */
+  readonly isRefused?: boolean
   /** It gets a vote only where one is missing. */
   readonly isOnProbation?: boolean
 }

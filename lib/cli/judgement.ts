@@ -296,12 +296,21 @@ function judgeLeaderless(survey: Survey): Judgement {
         `dqlite doctor DIR and dqlite last-entry on every surviving directory, then dqlite recover. But if they were replaced, ask the new ones first: ` +
         `a spare, or a member that was away, does not know of them.`,
     )
+  const isFollowed = ({ server }: Voter): boolean => survey.answering(server)?.leader !== undefined
+  if (named.length === 1 && missing.some(({ address }) => address === named[0]) && here.every(isFollowed))
+    return judged(
+      'noLeader',
+      `${named[0]} is named as the leader and does not answer here (${sayCount(survey)}, ${majority} are needed). If it has just died, the others elect ` +
+        `another one within two election timeouts. If this stays, they still hear it, and no election will come: either this machine does not reach it, or ` +
+        `nobody new does (a firewall, connectionsMax, its certificate or clock). Then restart it: at SIGTERM it hands over. ${noRecovery}`,
+      true,
+    )
   return judged(
     'noLeader',
     `There is no leader although a majority answers (${sayCount(survey)}, ${majority} are needed). ` +
       (named.length > 0
         ? `${named.join(', ')} is named as the leader and does not answer here: either it has just died, and the others elect another one within two ` +
-          `election timeouts, or they reach it and this machine does not, or it has no room for another client (connectionsMax), or its certificate or clock is wrong. `
+          `election timeouts, or they reach it and this machine does not, or it has no room for another client (connectionsMax). `
         : '') +
       whyNobodyWins(here, missing, majority),
     true,

@@ -154,7 +154,7 @@ function ask(discovery: Discovery, address: string, timeoutMs: number, format = 
     address,
     servers: [],
     problem: messageOf(error),
-    ...(isRefusal(error) && (error as DqliteError).code !== 'BAD_OPTION' && { isRefused: true }),
+    ...(isRefusal(error) && error.code !== 'BAD_OPTION' && { isRefused: true }),
   }))
 }
 

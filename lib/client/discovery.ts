@@ -642,7 +642,7 @@ class Search {
 }
 
 /** It would be the same the next time. */
-export const isRefusal = (error: unknown): boolean =>
+export const isRefusal = (error: unknown): error is DqliteError =>
   error instanceof DqliteError && error.outcome === 'none' && !error.retryable
 
 /** The first of them that turns out to be so; undefined once none is. */

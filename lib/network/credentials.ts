@@ -49,8 +49,8 @@ const pemBytesMax = 1024 * 1024
 /** A certificate is ending in the last tenth of its life, by when whoever renews it should have; a long one in its last 30 days. */
 const endingFraction = 0.1
 const endingMsMax = 30 * 86_400_000
-/** Certificates that were issued together end within this time of each other. */
-const nearlyOverMs = 86_400_000
+/** Certificates that were issued together end within this time of each other. No more: meanwhile a busy leader finds no heir either. */
+const nearlyOverMs = 3_600_000
 const watchPauseMs = 60_000
 
 const bad = (text: string): DqliteError => new DqliteError('BAD_OPTION', text)

@@ -29,6 +29,13 @@ test.serial('who is heard and cannot be asked is given up only if it has stalled
   t.false(counts())
 })
 
+test.serial('who is heard is given up, too, if a certificate is why it cannot be asked', (t) => {
+  const presence = presenceOf(t, { hears: () => true, hasStalled: () => false })
+  const counts = (): boolean =>
+    presence.lenient([{ id: 2n, role: 'voter', isRefused: true }])[0]!.metadata !== undefined
+  t.deepEqual([counts(), counts()], [true, false])
+})
+
 test.serial('one that was mute is a candidate again at once when nobody else is left', (t) => {
   const presence = presenceOf(t, { hears: (id) => id !== 4n, hasStalled: () => false })
   const counts = (role: Role, third = answering(3n)): boolean =>

@@ -224,7 +224,7 @@ const cases: [string, Answer[], ClusterVerdict, RegExp][] = [
     'a majority that names one who does not answer',
     answers(three, ['-', 1, 1]),
     'noLeader',
-    /named as the leader and does not answer/,
+    /named as the leader and does not answer.*no election will come.*restart it(?!.*under way)/,
   ],
   ['two leaders', answers(three, [1, 2, 2]), 'twoLeaders', /each say that they lead/],
   [

@@ -46,7 +46,7 @@ for (const [how, day] of [
 
 for (const [how, other] of [
   ['has expired', [-100, 2]],
-  ['ends within hours', [-100, 3.2]],
+  ['ends within the hour', [-100, 3.02]],
 ] as const)
   test.serial(`but not if that of a voter whom the majority would need ${how}`, async (t) => {
     const { nodes, warnings } = await start(t, [[-2, 2], lasting, other], 3)
