@@ -231,7 +231,9 @@ function keepFirstBuilders(source: DataSource): void {
   Object.defineProperty(source, 'createQueryBuilder', {
     configurable: true,
     get: () => create,
-    set: (other: CreateBuilder) => void (create = givingFirstBuilders(other)),
+    set: (other: CreateBuilder) => {
+      create = givingFirstBuilders(other)
+    },
   })
 }
 
