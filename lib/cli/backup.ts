@@ -106,6 +106,8 @@ interface Saved {
   readonly bytes: number
   readonly sha256: string
   readonly from: string
+  /** Its id, with `--keep`, if it has one. */
+  readonly cluster: string | undefined
   /** Why it may be damaged. */
   readonly doubt: string | undefined
 }
@@ -145,13 +147,18 @@ async function saveInSeries(
       'DATA_CORRUPT',
       `${saved.file} was written, but older backups were not removed: ${saved.doubt}. ${reindexHint}`,
     )
-  const { removed, later } = await series.prune(saved.file, keep).catch((cause: Error) => {
+  const notRemoved = `${saved.file} is whole, but older backups were not removed`
+  const onFailure = (cause: Error): never => {
+    throw new DqliteError('DISK_FAILED', `${notRemoved}: ${cause.message}`, { cause })
+  }
+  const mark = saved.cluster === undefined ? undefined : await series.claim(saved.cluster).catch(onFailure)
+  if (mark !== undefined)
     throw new DqliteError(
-      'DISK_FAILED',
-      `${saved.file} is whole, but older backups were not removed: ${cause.message}`,
-      { cause },
+      'BAD_PARAMETER',
+      `${notRemoved}: they are of another cluster than ${saved.from}. Is the address right, and was the member's disk mounted? ` +
+        `If this cluster has taken the place of that one, delete ${mark}`,
     )
-  })
+  const { removed, later } = await series.prune(saved.file, keep).catch(onFailure)
   const future = later.find((file) => file > series.fileAt(new Date()))
   if (future !== undefined)
     tell(
@@ -197,6 +204,8 @@ async function save(database: string, file: string, flags: BackupFlags): Promise
     // A dump has all the time it wants: whether there is somebody to give it is asked before.
     if (flags.from !== undefined) await checkSource(client, flags.from, flags, signal)
     else await client.leader({ signal })
+    const source = { ...(flags.from !== undefined && { address: flags.from }), signal }
+    const cluster = flags.keep === undefined ? undefined : (await client.metrics(source))?.cluster
     comeLast() // not before: on a busy machine answers could wait here for longer than anybody waits for them
     const { main, wal, address } = await dumpFrom(client, {
       database,
@@ -210,7 +219,8 @@ async function save(database: string, file: string, flags: BackupFlags): Promise
     if (bytes.length === 0)
       throw new DqliteError('UNKNOWN_DATABASE', `there is no database ${database} on ${address}, or nothing is in it`)
     totalBytes = bytes.length
-    return { database, file, bytes: bytes.length, ...(await writeWhole(file, bytes, flags, work)), from: address }
+    const written = await writeWhole(file, bytes, flags, work)
+    return { database, file, bytes: bytes.length, ...written, from: address, cluster }
   } catch (error) {
     throw stop.signal.aborted ? stop.signal.reason : error
   } finally {

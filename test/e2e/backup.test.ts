@@ -3,7 +3,7 @@ import test from 'ava'
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync, readFileSync, readdirSync, symlinkSync, utimesSync, watch, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, readdirSync, rmSync, symlinkSync, utimesSync, watch, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
@@ -20,6 +20,7 @@ import { dqlite } from '../support/command.js'
 import { FakeServer } from '../support/fake-server.js'
 import { fewAtOnce } from '../support/few-at-once.js'
 import { eventually } from '../support/members.js'
+import { clientOf, startNodes } from '../support/nodes.js'
 import { temporaryDirectory } from '../support/temporary.js'
 
 fewAtOnce()
@@ -364,8 +365,25 @@ test('backup --keep removes the oldest of its own names once it has a new one, a
     removed,
     [of(2001), of(2002)].map((each) => path.join(dir, each)),
   )
-  t.deepEqual(readdirSync(dir).sort(), [...staying, name, `${name}.sha256`].sort())
+  const mark = `app-of-cluster-${(await db.metrics())!.cluster}`
+  t.deepEqual(readdirSync(dir).sort(), [...staying, name, `${name}.sha256`, mark].sort())
   t.regex(stderr, /app-2999.* is the clock right/)
+})
+
+test('backups of a cluster that was founded anew do not push out those of the old one, until somebody says so', async (t) => {
+  const dir = temporaryDirectory(t)
+  const founded = async (): Promise<() => ReturnType<typeof dqlite>> => {
+    const nodes = await startNodes(t, 1)
+    await clientOf(t, nodes).exec('CREATE TABLE t (x)')
+    return () => dqlite('backup', '-s', nodes[0]!.address, '--keep', '1', 'app', dir)
+  }
+  const [ofOld, ofNew] = [await founded(), await founded()]
+  const backups = (): number => readdirSync(dir).filter((name) => name.endsWith('.db')).length
+  for (let run = 0; run < 2; run++) t.deepEqual([(await ofOld()).status, backups()], [0, 1])
+  const { status, stderr } = await ofNew()
+  t.deepEqual([status, backups()], [1, 2])
+  rmSync(/of another cluster .* delete (\S+)$/m.exec(stderr)![1]!)
+  t.deepEqual([(await ofNew()).status, backups()], [0, 1])
 })
 
 test('a backup removes what killed runs have left of its own name, also if it then fails', async (t) => {
