@@ -57,12 +57,12 @@ export function whyNotOneCluster({ speaking, members, leaders, view }: Survey): 
 /** By the addresses that they say of themselves: one node may answer under several names. */
 function whyCopy(members: readonly Answer[]): string | undefined {
   const known = members.flatMap(({ figures }) => (figures?.id === undefined ? [] : [figures]))
-  for (const { id, address } of known) {
+  for (const { id, address, lastIndex } of known) {
     const twin = known.find((one) => one.id === id && one.address !== address)
     if (twin !== undefined)
       return (
         `${address} and ${twin.address} both run as member ${id}, as with a copy of a directory or of a machine: its vote counts twice, and ` +
-        `acknowledged writes can be lost. Stop the one that this table does not name, now.`
+        `acknowledged writes can be lost. Stop the copy now, as a rule the one that this table does not name, and keep both directories: their logs end with entries ${lastIndex} and ${twin.lastIndex}.`
       )
   }
   return undefined

@@ -117,7 +117,10 @@ export async function readSurvivor(dir: string, options: OfflineOptions = {}): P
   const names = await mustBeData(disk, dir)
   // As where a disk is not mounted: it would count as a member that was compared, and is behind.
   if (names.length === 0)
-    throw new DqliteError('BAD_OPTION', `${dir} is empty; a member that really has no entry counts as "0 0"`)
+    throw new DqliteError(
+      'BAD_OPTION',
+      `${dir} is empty: is its disk mounted? A member that really has no entry counts as "0 0"`,
+    )
   const isLocked = await disk.isLocked(path.join(dir, lockFileName)).catch((cause: unknown) => {
     throw diskFailed(`look at the lock of ${dir}`, cause)
   })
@@ -294,10 +297,11 @@ function* objectionsTo(
   if (uncompared !== undefined) yield uncompared
 }
 
-/** Also where these are said to be all survivors: a member with a role has had entries. */
+/** Also where these are said to be all survivors: only a spare may never have had entries. */
 function whoIsNotMounted(findings: Findings, others: readonly Survivor[]): string | undefined {
   const servers = newestConfiguration(findings)?.servers ?? []
-  const members = others.filter(({ log }) => servers.some(({ id }) => id === log?.marked[0]))
+  // An App leaves no mark.
+  const members = others.filter(({ log }) => log?.marked.every((owner) => servers.some(({ id }) => id === owner)))
   return members.map((member) => whyNoMember(member, servers)).find((why) => why !== undefined)
 }
 

@@ -664,7 +664,8 @@ test('a directory without entries does not count, as a start leaves it where the
   }
   for (const mark of ['dqlite-member-2', ''])
     await t.throwsAsync(beside('standby', mark), { message: /0 of 1 other members.*has no entries.*mounted.*"0 0"/ })
-  await t.throwsAsync(beside('standby', 'dqlite-member-2', true), { message: /has no entries.*mounted/ })
+  for (const mark of ['dqlite-member-2', ''])
+    await t.throwsAsync(beside('standby', mark, true), { message: /has no entries.*mounted/ })
   for (const isCompared of [false, true]) await beside('spare', 'dqlite-member-2', isCompared)
 })
 
