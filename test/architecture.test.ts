@@ -62,6 +62,8 @@ const mayImport: Readonly<Record<string, readonly string[]>> = {
     'directories',
     'client/',
     'node/',
+    'codec/node-metrics',
+    'raft/configuration',
     'codec/app-files',
     'storage/disk',
     'storage/offline',

@@ -20,6 +20,7 @@ import { Node } from '../node/node.js'
 import { checkNodeOptions } from '../node/node-options.js'
 import type { NodeEvent } from '../node/raft-report.js'
 import { nodeLimitNames, ownOptions, refuseUnknown, shown, type AppLimits } from '../options.js'
+import { isOnlyVoter } from '../raft/configuration.js'
 import type { Role, Server, ServerId } from '../raft/types.js'
 import { recover } from '../storage/offline.js'
 import {
@@ -37,10 +38,12 @@ import { probeTimeoutMs } from './inquiry.js'
 import { askingNode, Membership } from './membership.js'
 import { leaveOnSignals } from './signals.js'
 import {
+  askOthersOfOnlyVoter,
   checkAddressIsFree,
   checkHasLeft,
   checkHasNoCluster,
   checkIsNobodys,
+  checkIsNoOldCopy,
   checkWasNotAlone,
   checkWasNoVoter,
 } from './start-checks.js'
@@ -212,6 +215,7 @@ export class App extends EventEmitter<AppEvents> {
         identity,
       )
     if (known !== undefined && known.address !== address) await checkHasLeft(dir, known, seen, { ...options, address })
+    const others = await askOthersOfOnlyVoter(identity, seen, { ...options, address })
     let app: App | undefined
     // What happens before there is an app is told when somebody can listen, and nothing before it.
     const early: (() => void)[] = []
@@ -228,8 +232,9 @@ export class App extends EventEmitter<AppEvents> {
         dir,
         keepsIdentity: true,
         membersSeen: seen,
-        onMembersFound: (servers) => {
-          if (known === undefined) checkIsNobodys(dir, servers, identity)
+        onMembersFound: (found) => {
+          if (known === undefined) checkIsNobodys(dir, found.servers, identity)
+          checkIsNoOldCopy(dir, identity, found, others)
         },
         onEmpty: (founds) => {
           checkWasNotAlone(dir, identity, seen)
@@ -562,8 +567,5 @@ const ownCalls = (ended: Promise<unknown>): Promise<void> => forAWhile(ended, ow
 /** The cluster has another address for this member, and nobody but it votes. A part of a log may say so of any founder. */
 function mustRename(node: Node, { id, address }: files.Identity): boolean {
   const { servers, isCatchingUp } = node.status
-  if (isCatchingUp) return false
-  const self = servers.find((each) => each.id === id)
-  const voters = servers.filter(({ role }) => role === 'voter')
-  return self !== undefined && self.address !== address && voters.length === 1 && voters[0] === self
+  return !isCatchingUp && isOnlyVoter({ servers }, id) && servers.find((each) => each.id === id)!.address !== address
 }

@@ -4,12 +4,29 @@
  */
 import { Client } from '../client/client.js'
 import { wasOnlyMember } from '../codec/app-files.js'
-import { DqliteError } from '../errors.js'
+import type { NodeMetrics } from '../codec/node-metrics.js'
+import { DqliteError, ifAnswered } from '../errors.js'
+import type { FoundMember } from '../node/node-options.js'
 import type { Node } from '../node/node.js'
+import { isOnlyVoter } from '../raft/configuration.js'
 import type { Server } from '../raft/types.js'
 import type { AppOptions } from './app-options.js'
 import * as files from './identity.js'
 import { askTwice, probeTimeoutMs } from './inquiry.js'
+
+/** Every start of an only voter waits so long for a member that is silent. */
+const othersAnswerMsMax = 1000
+/** More are not asked. */
+const othersMax = 10
+
+type Reach = AppOptions & { readonly address: string }
+
+const clientFor = ({ address, dial, tls }: Reach): Client =>
+  new Client({
+    addresses: [address], // those that are asked may be of another grammar: then they do not answer
+    ...(dial !== undefined && { dial }),
+    ...(tls !== undefined && { tls }),
+  })
 
 /** Where no file tells its id, the one that we have made up must not take a member's directory over, as that of a C node. */
 export function checkIsNobodys(dir: string, servers: readonly Server[], { id, address }: files.Identity): void {
@@ -38,14 +55,10 @@ export async function checkHasLeft(
   dir: string,
   was: files.Identity,
   seen: readonly Server[],
-  { address, dial, tls }: AppOptions & { readonly address: string },
+  options: Reach,
 ): Promise<void> {
   if (wasOnlyMember(was.id, seen)) return // it has nobody to mislead
-  await using client = new Client({
-    addresses: [address], // the old one may be of another grammar: then it does not answer
-    ...(dial !== undefined && { dial }),
-    ...(tls !== undefined && { tls }),
-  })
+  await using client = clientFor(options)
   const figures = await askTwice(probeTimeoutMs, (timeoutMs) => client.metrics({ address: was.address, timeoutMs }))
   if (figures?.id !== String(was.id)) return
   // The founder of any cluster has this id. One that does not say of which may be ours.
@@ -57,6 +70,46 @@ export async function checkHasLeft(
     'DIRECTORY_LOCKED',
     `member ${was.id} still runs at ${was.address}: ${dir} is its directory, or a copy that would take its place. To move it, ` +
       'stop it first; another member, or another cluster, begins with an empty directory',
+  )
+}
+
+/** Of other members, who answer as themselves; only if this one was the only voter when they were seen. */
+export async function askOthersOfOnlyVoter(
+  { id }: files.Identity,
+  seen: readonly Server[],
+  options: Reach,
+): Promise<NodeMetrics[]> {
+  const others = seen.filter((each) => each.id !== id)
+  if (others.length === 0 || !isOnlyVoter({ servers: seen }, id)) return []
+  await using client = clientFor(options)
+  const ask = async (other: Server): Promise<NodeMetrics[]> => {
+    const figures = await ifAnswered(client.metrics({ address: other.address, timeoutMs: othersAnswerMsMax }))
+    return figures?.id === String(other.id) ? [figures] : []
+  }
+  return (await Promise.all(others.slice(0, othersMax).map(ask))).flat()
+}
+
+/**
+ * An only voter asks nobody for a vote, and nobody leads without it: so it has seen every term in which an entry was written. On an old
+ * copy it has not, and would lead all the same; under a new address by a recovery, whose term deposes any leader.
+ */
+export function checkIsNoOldCopy(
+  dir: string,
+  { id }: files.Identity,
+  { servers, term, cluster, isCatchingUp }: FoundMember,
+  others: readonly NodeMetrics[],
+): void {
+  if (isCatchingUp || !isOnlyVoter({ servers }, id)) return
+  // Without the id of a cluster a founder may be that of any.
+  const isOurs = (other: NodeMetrics): boolean =>
+    other.cluster === cluster && (cluster !== undefined || other.id !== String(files.founderId))
+  const ahead = others.find((other) => isOurs(other) && other.lastTerm > term)
+  if (ahead === undefined) return
+  throw new DqliteError(
+    'BAD_OPTION',
+    `${dir} is an old copy, or its cluster was recovered without it: it has seen term ${term}, and member ${ahead.id} at ${ahead.address} has ` +
+      `entries of term ${ahead.lastTerm}, which this one would overwrite as the only voter. Open the newest directory of this member; if that ` +
+      'is lost, remove the member there, and join with an empty directory. To go back to this copy, stop the others for good first',
   )
 }
 

@@ -31,6 +31,19 @@ import type { RaftDriverOptions } from './raft-driver.js'
 import type { NodeEvent } from './raft-report.js'
 import type { SqlFunctions } from './sql-functions.js'
 
+/**
+ * What a directory says of its member.
+ * @internal
+ */
+export interface FoundMember {
+  readonly servers: readonly Server[]
+  readonly term: number
+  /** As in its metrics. */
+  readonly cluster: string | undefined
+  /** It has lost entries: `servers` may be those of long ago. */
+  readonly isCatchingUp: boolean
+}
+
 /** An unknown or impossible value is refused with BAD_OPTION before anything is written. */
 export interface NodeOptions {
   /** Unsigned 64 bits, never 0. A number must be a safe integer. */
@@ -108,7 +121,7 @@ export interface NodeOptions {
    * With the members that the directory knows, before the node takes part; what it throws refuses the start.
    * @internal
    */
-  readonly onMembersFound?: (servers: readonly Server[]) => void
+  readonly onMembersFound?: (found: FoundMember) => void
   /**
    * The caller keeps the id in the directory, which needs no mark then, and tells the cluster of a new address, which needs no warning.
    * @internal

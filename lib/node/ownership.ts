@@ -39,7 +39,7 @@ export async function takePossession(
   if (usesMark) checkMark(directory, claimant)
   checkQuarantine(directory, claimant)
   const restored = await bootstrap(directory, claimant)
-  const whose = checkWhose(restored, claimant, warn)
+  const whose = checkWhose(restored, directory.cluster.name, claimant, warn)
   // A wrong mark would have the right member refused.
   if (usesMark && whose === 'its own') await directory.mark(claimant.id)
   return isWithoutEntries(restored) && restored.term > 0 ? withoutLog(restored, claimant, warn) : restored
@@ -153,13 +153,14 @@ async function bootstrap(
  * before it is missed.
  */
 function checkWhose(
-  { entries, snapshot, votedFor, forgotten }: Restored,
+  { entries, snapshot, term, votedFor, forgotten }: Restored,
+  cluster: string | undefined,
   { id, address, dir, keepsIdentity, onMembersFound }: Claimant,
   warn: (text: string) => void,
 ): 'its own' | 'in doubt' {
   const newest = entries.findLast((entry) => entry.type === 'configuration')
   const { servers } = newest?.configuration ?? snapshot?.configuration ?? { servers: [] }
-  onMembersFound?.(servers)
+  onMembersFound?.({ servers, term, cluster, isCatchingUp: forgotten !== undefined })
   const owner = servers.find((server) => server.address === address)
   const self = servers.find((server) => server.id === id)
   // An only member has nobody to mislead, and may take whichever port is free.

@@ -422,6 +422,30 @@ test.serial('a copy of a directory does not take the place of its member while t
   t.is((await first.cluster.members()).find(({ id }) => id === second.id)?.address, elsewhere!)
 })
 
+// By itself: a member that does not answer within a second is not heard.
+test.serial(
+  'an old copy of an only voter does not lead over a member that has gone on, wherever it starts',
+  async (t) => {
+    const { apps, root } = await openApps(t, 2)
+    const [founder, second] = apps as [App, App]
+    await allSee(apps, 'standby,voter')
+    await founder.db('t').exec('CREATE TABLE t (v)')
+    await until(() => /Role: 1/.test(readFileSync(path.join(founder.dir, 'cluster.yaml'), 'utf8')), 'its list')
+    await founder.node.close() // as by a kill: it keeps its vote
+    await founder.close()
+    const dir = path.join(root, 'copy')
+    cpSync(founder.dir, dir, { recursive: true })
+    // Its own directory is no old one, though the other runs.
+    const again = await openApp(t, { dir: founder.dir })
+    await again.db('t').exec('INSERT INTO t VALUES (1)')
+    await again.close()
+    await second.db('t').exec('INSERT INTO t VALUES (2)')
+    for (const address of [founder.address, ...(await freeAddresses(1))])
+      await t.throwsAsync(openApp(t, { dir, address }), { code: 'BAD_OPTION', message: /is an old copy/ })
+    t.deepEqual([...(await second.db('t').query('SELECT v FROM t'))], [{ v: 1 }, { v: 2 }])
+  },
+)
+
 // By itself: a member that does not answer within two seconds is taken to have left.
 test.serial('a founder is told from that of another cluster, who has the same id, by its members', async (t) => {
   const { apps, root } = await openApps(t, 2)
