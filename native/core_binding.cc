@@ -5,8 +5,8 @@
 
 #include <algorithm>
 #include <cassert>
+#include <mutex>
 #include <utility>
-
 
 #if defined(__GLIBC__)
 #include <malloc.h>
@@ -121,7 +121,12 @@ napi_value EngineCore::WhenPagesWritten() { return RunOnWorker({nullptr, [] {}, 
 
 void EngineCore::Trim() {
 #if defined(__GLIBC__)
-  pool_.Submit([] { malloc_trim(0); });
+  pool_.Submit([] {
+    // Beside another allocator, as jemalloc, this is what initializes glibc's. If two threads do, the second to end aborts the process.
+    static std::mutex one_at_a_time;
+    const std::lock_guard lock(one_at_a_time);
+    malloc_trim(0);
+  });
 #endif
 }
 

@@ -71,7 +71,19 @@ export class DqliteDataSource extends DataSource {
     // TypeORM chooses its SQL by `type`, and knows no drivers but its own. With `driver` that one loads nothing.
     super({ ...options, type: 'better-sqlite3', database: 'dqlite', driver: {} })
     this.driver = new DqliteDriver(this, options.database)
-    keepFirstBuilders(this)
+  }
+
+  /** @internal */
+  override createQueryBuilder<Entity extends ObjectLiteral>(
+    entity: EntityTarget<Entity>,
+    alias: string,
+    runner?: QueryRunner,
+  ): SelectQueryBuilder<Entity>
+  /** @internal */
+  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as TypeORM's
+  override createQueryBuilder(runner?: QueryRunner): SelectQueryBuilder<any>
+  override createQueryBuilder(...given: unknown[]): SelectQueryBuilder<ObjectLiteral> {
+    return new FirstBuilder<ObjectLiteral>(super.createQueryBuilder(...(given as [QueryRunner])))
   }
 
   /** @internal */
@@ -212,29 +224,6 @@ class FirstBuilder<Entity extends ObjectLiteral> extends SelectQueryBuilder<Enti
   override insert(): InsertQueryBuilder<Entity> {
     return new ReturningInsertBuilder<Entity>(super.insert())
   }
-}
-
-type CreateBuilder = (this: DataSource, ...given: never[]) => unknown
-
-const givingFirstBuilders = (create: CreateBuilder): CreateBuilder =>
-  function (...given) {
-    const builder = create.apply(this, given)
-    return builder instanceof SelectQueryBuilder ? new FirstBuilder(builder) : builder // a mock's is the test's own
-  }
-
-/**
- * Not by an override: typeorm-transactional replaces the method by one that calls that of `DataSource`. Entities would get no ids, and
- * each `save` would insert them anew.
- */
-function keepFirstBuilders(source: DataSource): void {
-  let create = givingFirstBuilders(Reflect.get(source, 'createQueryBuilder'))
-  Object.defineProperty(source, 'createQueryBuilder', {
-    configurable: true,
-    get: () => create,
-    set: (other: CreateBuilder) => {
-      create = givingFirstBuilders(other)
-    },
-  })
 }
 
 /** TypeORM writes RETURNING only for databases of which it knows that they have it. */
