@@ -55,6 +55,7 @@ export function withoutValues(sql: string, hasName: HasName = () => false): stri
     .replace(parts, (part) => {
       if (part.startsWith('--') || part.startsWith('/*')) return ' '
       if (/^[:@$#].*\(/s.test(part)) return `${part.slice(0, part.indexOf('('))} …`
+      if (/^x?'[^']*(?:''[^']*)*'[^']/i.test(part)) return '? …'
       return /^(?:x?'|\.?\d)/i.test(part) ? '?' : part
     })
     .replace(/\s+/g, ' ')

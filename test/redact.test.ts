@@ -30,8 +30,8 @@ const cases: readonly (readonly [sql: string, shown: string])[] = [
   ["SELECT 1 -- password 'x'\n, 2 /* 3 */", 'SELECT ? , ?'],
   ["SELECT 'never ends", 'SELECT ?'],
   // A quote that nobody has doubled: from there on the values stand outside of the quotes.
-  ["SELECT 'O'Brien', 'secret'", 'SELECT ?'],
-  ["SELECT 'd\\'Évry', 'secret'", 'SELECT ?'],
+  ["SELECT 'O'Brien', 'secret'", 'SELECT ? …'],
+  ["SELECT 'd\\'Évry', 'secret'", 'SELECT ? …'],
   ["SELECT a LIKE 'b' ESCAPE '\\' AND c", 'SELECT a LIKE ? ESCAPE ? AND c'],
   ["SELECT 'a' 'b'", 'SELECT ? ?'],
   ['SELECT\t\ufeff4111, \u00a04112', 'SELECT ?, ?'],

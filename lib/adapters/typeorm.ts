@@ -122,6 +122,15 @@ type Callback<T> = (manager: EntityManager) => Promise<T>
 const idsOf = new WeakMap<object, GivenIds>()
 
 class DqliteEntityManager extends EntityManager {
+  /**
+   * Here too: typeorm-transactional replaces the data source's method by one that calls that of `DataSource`. Entities would get no ids,
+   * and each `save` would insert them anew.
+   */
+  override createQueryBuilder<Entity extends ObjectLiteral>(...given: unknown[]): SelectQueryBuilder<Entity> {
+    const builder = super.createQueryBuilder(...(given as [QueryRunner])) as SelectQueryBuilder<Entity>
+    return builder.constructor === SelectQueryBuilder ? new FirstBuilder(builder) : builder
+  }
+
   override merge<Entity extends ObjectLiteral>(
     target: EntityTarget<Entity>,
     entity: Entity,

@@ -103,7 +103,8 @@ export function checkIsNoOldCopy(
   // Without the id of a cluster a founder may be that of any.
   const isOurs = (other: NodeMetrics): boolean =>
     other.cluster === cluster && (cluster !== undefined || other.id !== String(files.founderId))
-  const ahead = others.find((other) => isOurs(other) && other.lastTerm > term)
+  const listed = others.filter((other) => servers.some((each) => String(each.id) === other.id))
+  const ahead = listed.find((other) => isOurs(other) && other.lastTerm > term)
   if (ahead === undefined) return
   throw new DqliteError(
     'BAD_OPTION',

@@ -107,7 +107,7 @@ interface Saved {
   readonly sha256: string
   readonly from: string
   /** Its id, with `--keep`, if it has one. */
-  readonly cluster: string | undefined
+  readonly cluster?: string | undefined
   /** Why it may be damaged. */
   readonly doubt: string | undefined
 }
@@ -141,7 +141,7 @@ async function saveInSeries(
     .catch((cause: unknown) => {
       throw cannotWrite(`into the directory ${dir}`, cause)
     })
-  const saved = await save(database, series.fileAt(new Date()), flags)
+  const { cluster, ...saved } = await save(database, series.fileAt(new Date()), flags)
   if (saved.doubt !== undefined)
     throw new DqliteError(
       'DATA_CORRUPT',
@@ -151,7 +151,7 @@ async function saveInSeries(
   const onFailure = (cause: Error): never => {
     throw new DqliteError('DISK_FAILED', `${notRemoved}: ${cause.message}`, { cause })
   }
-  const mark = saved.cluster === undefined ? undefined : await series.claim(saved.cluster).catch(onFailure)
+  const mark = cluster === undefined ? undefined : await series.claim(cluster).catch(onFailure)
   if (mark !== undefined)
     throw new DqliteError(
       'BAD_PARAMETER',

@@ -175,14 +175,18 @@ export class Changes {
   /** Unlike a query's, this answer is due at a known time. The pool would go on waiting while the leader answers new connections. */
   async #versionAt(session: Session, known: number | undefined, deadline: Deadline): Promise<number> {
     const { silenceMs, onLost } = this.#options
+    let isDue = true
     const giveUp = (): void => {
+      if (!isDue) return
       session.close(new DqliteError('CONNECTION_LOST', `${session.address} does not answer on this connection`))
       onLost(session.address)
     }
-    const overdue = setTimeout(giveUp, this.#waitMs + overdueSilences * silenceMs)
+    // Behind the sockets: it may be this process that has stood still.
+    const overdue = setTimeout(() => setImmediate(giveUp), this.#waitMs + overdueSilences * silenceMs)
     try {
       return await session.version(known, this.#waitMs, deadline)
     } finally {
+      isDue = false
       clearTimeout(overdue)
     }
   }

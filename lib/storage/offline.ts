@@ -300,9 +300,11 @@ function* objectionsTo(
 /** Also where these are said to be all survivors: only a spare may never have had entries. */
 function whoIsNotMounted(findings: Findings, others: readonly Survivor[]): string | undefined {
   const servers = newestConfiguration(findings)?.servers ?? []
-  // An App leaves no mark.
-  const members = others.filter(({ log }) => log?.marked.every((owner) => servers.some(({ id }) => id === owner)))
-  return members.map((member) => whyNoMember(member, servers)).find((why) => why !== undefined)
+  const doubtsOf = (some: readonly Survivor[]): string[] => some.flatMap((one) => whyNoMember(one, servers) ?? [])
+  const marked = others.filter(({ log }) => servers.some(({ id }) => id === log?.marked[0]))
+  // Neither an App nor C dqlite leaves a mark: as many as there are spares may be theirs.
+  const unmarked = doubtsOf(others.filter(({ log }) => log?.marked.length === 0))
+  return doubtsOf(marked)[0] ?? unmarked[servers.filter(({ role }) => role === 'spare').length]
 }
 
 /** Or why the two cannot be compared. */

@@ -215,7 +215,12 @@ test('TypeORM: entities get their ids though a library has replaced createQueryB
   await source.manager.save(person, Object.assign(saved, { name: 'Grace' }))
   t.deepEqual(await names(source.manager), ['Grace'])
   t.deepEqual([...(await source.query<object[]>('SELECT ownerId FROM pet'))], [{ ownerId: 1 }])
-  const { identifiers } = await source.createQueryBuilder().insert().into(person).values({ name: 'new' }).execute()
+  const { identifiers } = await source
+    .getRepository(person)
+    .createQueryBuilder()
+    .insert()
+    .values({ name: 'new' })
+    .execute()
   t.deepEqual(identifiers, [{ id: 2 }])
 })
 

@@ -285,7 +285,7 @@ test('members that want TLS are not taken for gone, and those that are gone not 
   const dirs = [1, 2, 3].map(() => temporaryDirectory(t))
   const nodes = await startNodes(t, 3, (id) => ({ dir: dirs[id - 1]! }))
   const last = nodes.pop()!
-  await until(() => last.status.lastIndex === nodes[0]!.status.lastIndex)
+  await until(() => last.status.lastIndex === nodes[0]!.status.lastIndex, 'the third has all')
   await Promise.all([last, ...nodes].map((node) => node.close()))
   const start = async (options: Parameters<typeof Node.start>[0]): Promise<void> => {
     const node = await Node.start(options)

@@ -667,6 +667,7 @@ test('a directory without entries does not count, as a start leaves it where the
   for (const mark of ['dqlite-member-2', ''])
     await t.throwsAsync(beside('standby', mark, true), { message: /has no entries.*mounted/ })
   for (const isCompared of [false, true]) await beside('spare', 'dqlite-member-2', isCompared)
+  await beside('spare', '', true)
 })
 
 test('what may be half a copy is not said to be recovered at no cost, nor is it beside a quarantine', async (t) => {
