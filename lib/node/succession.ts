@@ -264,15 +264,17 @@ export class Succession {
 
   /** At every tick. The others would wait for as long as they hear us. `isInOffice`: it leads in Raft, and does not hand over yet. */
   ifUnfit(nowMs: number, isInOffice: boolean): void {
-    const { raft, watchdog, loopHolds, disk, stepDown, onWarning } = this.#options
+    const { replicator, raft, watchdog, loopHolds, disk, stepDown, onWarning } = this.#options
+    // Who has given up its vote leads until that is committed, with no time limit: it can hand nothing over, but step down.
+    const leads = isInOffice || (replicator.isTransferring && this.#ownVotes === 0)
     const stuck = watchdog.look(nowMs)
     const isInTheWay = watchdog.lastsWithoutCommit('starvesVoters', nowMs, this.#isInTheWay)
     const losesEntries = watchdog.lastsWithoutCommit('losesEntries', nowMs, this.#losesEntries)
-    const lacksDisks = watchdog.lastsWithoutCommit('lacksDisks', nowMs, isInOffice && this.#lacksDisks)
+    const lacksDisks = watchdog.lastsWithoutCommit('lacksDisks', nowMs, leads && this.#lacksDisks)
     const locksClientsOut = watchdog.locksClientsOut(nowMs, isInOffice)
     const isUncertified = watchdog.leadsUncertified(nowMs, isInOffice)
     const staysFar = watchdog.staysFar(nowMs, raft.isFar)
-    if (!isInOffice) return
+    if (!leads) return
     const starving = disk.isStalled ? this.#starving[0] : undefined
     if (isInTheWay) {
       onWarning('this member steps down: nothing is committed, and voters wait for what it should read from its disk')
@@ -280,6 +282,7 @@ export class Succession {
     } else if (losesEntries) this.#stepDown('its connections break before entries arrive', nowMs)
     else if (lacksDisks && this.#othersSuffice)
       this.#stepDown('it does not reach voters that others hear, and disks are full or do not answer', nowMs)
+    else if (!isInOffice) return
     else if (stuck !== undefined) this.#onStuck(stuck, nowMs)
     else if (locksClientsOut) this.#makeWay(this.#descriptorPause, 'this one has no file descriptor left')
     else if (starving !== undefined) this.ifUnread(starving)
@@ -340,14 +343,15 @@ export class Succession {
     const served = this.#wellVotersWith(raft.commitIndex + 1)
     const reached = this.#wellVotersWith(1).filter((id) => served.includes(id) || !keepsBreaking(id))
     // With a majority of those and us it waits for something else, such as disks.
-    return reached.length + 1 < this.#majority && this.#othersSuffice
+    return reached.length + this.#ownVotes < this.#majority && this.#othersSuffice
   }
 
   /** No majority of the voters is heard, and stores entries. Our disk may only be very slow, with too few to compare it with. */
   get #lacksDisks(): boolean {
     const { state, waitMs } = this.#options.disk
     const storing = this.#voters.filter((one) => one.isHeard && !one.hasFullDisk && !one.hasStalledDisk)
-    return storing.length + Number(state !== 'full' && state !== 'stalled' && waitMs === 0) < this.#majority
+    const stores = state !== 'full' && state !== 'stalled' && waitMs === 0
+    return storing.length + (stores ? this.#ownVotes : 0) < this.#majority
   }
 
   /** No handover: that waits until all is committed. */
@@ -433,6 +437,11 @@ export class Succession {
   get #starving(): ServerId[] {
     const { raft, isHeldUp } = this.#options
     return raft.progress().flatMap(({ id, isHeard }) => (!isHeard && isHeldUp(id) ? [id] : []))
+  }
+
+  get #ownVotes(): number {
+    const { raft, replicator } = this.#options
+    return Number(isVoter(raft.configuration, replicator.id))
   }
 
   get #majority(): number {

@@ -263,4 +263,9 @@ export const pastFailures: readonly { readonly run: RunOptions; readonly found: 
       found: 'the simulator wanted a leader to make way for a voter that only former voters heard',
       pinnedBy: 'simulator.test.ts',
     },
+    {
+      run: { seed: 1799590712, brief: true },
+      found: 'a leader that had given up its vote, and could not commit that for its disk, never stepped down',
+      pinnedBy: 'simulator.test.ts',
+    },
   ]
