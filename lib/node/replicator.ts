@@ -28,7 +28,7 @@ export interface Replicator {
    */
   readonly isHandingOver: boolean
 
-  /** `run` is called once, in a turn of its own, when `isHandingOver` is false: look again. At once if it is. */
+  /** `run` is called once, in a turn of its own, when `isHandingOver` is false, or has lasted for two election timeouts: look again. At once if it is false. */
   afterHandover(run: () => void): void
 
   readonly id: ServerId

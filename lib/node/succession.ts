@@ -113,6 +113,8 @@ export class Succession {
   notice(): void {
     const { replicator, raft, clock, electionTimeoutMs } = this.#options
     if (this.#onCampaignOver !== undefined && !raft.isTakingOver) this.#onCampaignOver()
+    // One that gives up its vote may wait for ever: who is still there comes again, and the others are forgotten.
+    if (replicator.isTransferring && clock() > (this.#endsAtMs ?? Infinity)) this.end()
     if (replicator.isTransferring) this.#endsAtMs ??= clock() + 2 * electionTimeoutMs
     else if (this.#endsAtMs !== undefined && !this.isUnderWay) this.end()
   }
@@ -158,7 +160,7 @@ export class Succession {
         // One that is under way is seen through: nobody else may have the change that takes our vote.
         if (isNeeded()) await Promise.race([replicator.transfer(undefined).catch(unlessOvertaken), givenUp])
         await Promise.race([new Promise<void>((resolve) => this.after(resolve)), givenUp])
-      } while (isNeeded()) // the heir has failed, and this one leads again
+      } while (isNeeded() || replicator.isTransferring) // the heir has failed, and this one leads again; or it takes long
     } catch (error) {
       this.#onFailed(error)
     } finally {
@@ -270,7 +272,9 @@ export class Succession {
     const stuck = watchdog.look(nowMs)
     const isInTheWay = watchdog.lastsWithoutCommit('starvesVoters', nowMs, this.#isInTheWay)
     const losesEntries = watchdog.lastsWithoutCommit('losesEntries', nowMs, this.#losesEntries)
-    const lacksDisks = watchdog.lastsWithoutCommit('lacksDisks', nowMs, leads && this.#lacksDisks)
+    // Also through transfers: they fail for the same reason, and one may follow the other.
+    const isOrWasInOffice = isInOffice || replicator.isTransferring
+    const lacksDisks = watchdog.lastsWithoutCommit('lacksDisks', nowMs, isOrWasInOffice && this.#lacksDisks)
     const locksClientsOut = watchdog.locksClientsOut(nowMs, isInOffice)
     const isUncertified = watchdog.leadsUncertified(nowMs, isInOffice)
     const staysFar = watchdog.staysFar(nowMs, raft.isFar)

@@ -4,7 +4,7 @@ import type { Database } from '../../lib/engine/database.js'
 import { DiskHealth } from '../../lib/node/disk-health.js'
 import { Drain } from '../../lib/node/drain.js'
 import { Pipeline } from '../../lib/node/pipeline.js'
-import { Succession } from '../../lib/node/succession.js'
+import { Succession, type SuccessionOptions } from '../../lib/node/succession.js'
 import { Watchdog } from '../../lib/node/watchdog.js'
 import { featureForgetful, featureVoteSilence } from '../../lib/raft/core.js'
 import { questionBase } from '../../lib/raft/questions.js'
@@ -178,4 +178,59 @@ test('a full leader hands over as soon as the others commit, however long they c
       .slice(0, -1),
     ['timedOut'],
   )
+})
+
+/** The leader of three voters, whose disk has stalled with an entry that is not committed. Only the second hears the third. */
+function stranded(role: 'voter' | 'spare') {
+  const limits = { slowDiskMs: 1, electionTimeoutMs: 10, heartbeatMs: 1 }
+  const state = { nowMs: 0, hasSteppedDown: false }
+  const replicator = { id: 1n, isLeader: false, isTransferring: true }
+  const servers = [1n, 2n, 3n].map((id) => ({ id, address: `h${id}:1`, role: id === 1n ? role : 'voter' }))
+  const others = [
+    { id: 2n, isHeard: true, matchIndex: 2, strays: 1 },
+    { id: 3n, isHeard: false, matchIndex: 1, strays: 0 },
+  ]
+  const raft = { configuration: { servers }, lastApplied: 1, commitIndex: 1, lastIndex: 2, progress: () => others }
+  const disk = { state: 'stalled', longestWaitMs: 0 }
+  const onWarning = (): void => undefined
+  const succession = new Succession({
+    ...limits,
+    replicator,
+    raft,
+    disk,
+    watchdog: new Watchdog({ raft, disk, limits, lacksDescriptors: () => false, onWarning }),
+    loopHolds: { areConstant: false },
+    isHeldUp: () => false,
+    losesClients: () => false,
+    keepsBreaking: () => false,
+    stepDown: () => (state.hasSteppedDown = true),
+    clock: () => state.nowMs,
+    onWarning,
+  } as unknown as SuccessionOptions)
+  return { state, replicator, succession }
+}
+
+test('a leader that should step down does so between transfers that fail, and without its vote', (t) => {
+  for (const role of ['voter', 'spare'] as const) {
+    const { state, replicator, succession } = stranded(role)
+    for (; state.nowMs < 100; state.nowMs++) {
+      replicator.isTransferring = role === 'spare' || state.nowMs % 10 < 5
+      succession.ifUnfit(state.nowMs, !replicator.isTransferring)
+    }
+    t.true(state.hasSteppedDown, role)
+  }
+})
+
+test('who waits for a leader that cannot get rid of its vote is not kept for ever, and may wait again', async (t) => {
+  const { state, succession } = stranded('spare')
+  let looks = 0
+  succession.notice()
+  succession.after(() => looks++)
+  const looksAt = async (nowMs: number): Promise<number> => {
+    state.nowMs = nowMs
+    succession.notice()
+    await new Promise(setImmediate)
+    return looks
+  }
+  t.deepEqual([await looksAt(20), await looksAt(21), succession.isUnderWay], [0, 1, true])
 })
